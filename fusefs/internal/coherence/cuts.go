@@ -45,7 +45,7 @@ func (s *Tracker) report(ctx *Request, node uint64, attr *client.Attr) (cacheabl
 		returned = s.file(node).restrainHidden(ctx, attr)
 	}
 	if ctx.sizeOnly && !ctx.locked {
-		s.file(node).admitReader(ctx)
+		s.file(node).admitReader(ctx, attr.Size)
 	}
 	cacheable, cutter, cancel := s.nodes.report(ctx, node, attr)
 	if cancel {

@@ -419,7 +419,7 @@ func (s *Tracker) wrote(ctx *Request, w span, own *pageRequest) {
 		n.maxSize, n.likelySize, n.written = max(n.maxSize, w.end), max(n.likelySize, w.end), max(n.written, w.end)
 		s.nodes.cancelReplies(n)
 		if n.pages.wroteAt = n.notifiedAt; n.pages.readers > 0 {
-			n.pages.lastWrite = &reply{thread: ctx.Thread, request: ctx.Number}
+			n.pages.lastWrite, n.pages.lastEnd = &reply{thread: ctx.Thread, request: ctx.Number}, w.end
 		}
 	})
 }

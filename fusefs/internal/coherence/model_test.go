@@ -97,6 +97,7 @@ func TestKernelModel(t *testing.T) {
 		"two pages":          {truncations: true, localWrites: true, mapping: true, lostLeases: true, twoPages: true},
 		"whole pages":        {localWrites: true, mapping: true, lostLeases: true, shared: true, wholePages: modelSteps},
 		"growing pages":      {localWrites: true, mapping: true, shared: true, wholePages: 20, follows: true},
+		"appends, unmapped":  {truncations: true, localWrites: true, appends: true},
 		"appends here":       {truncations: true, localWrites: true, appends: true, mapping: true, rareSeeds: []uint64{920960, 941850}},
 		"leaves whole pages": {truncations: true, localWrites: true, mapping: true, lostLeases: true, shared: true, wholePages: 10},
 	} {
@@ -335,9 +336,11 @@ func (m *model) readTheEnd(t *thread, h *Handle, random *rand.Rand) {
 
 // mayFail reports whether a READ that finds another client's truncation may fail in place of showing
 // zeros. That takes a handle from before the file was shared or left whole pages, and a lost lease or a
-// local write.
+// local write that may raise the size: a buffered one, or an append that waits for a mapping's page.
 func (m *model) mayFail() bool {
-	return m.truncations && (!m.shared || m.leftWholePages || m.oldKernel || m.splicers > 0) && !m.hidden && (m.lostLeases || m.localWrites)
+	cached := !m.shared || m.leftWholePages || m.oldKernel || m.splicers > 0
+	raises := m.localWrites && (m.oldKernel || m.wholePages > 0 || m.appends && m.mapping)
+	return m.truncations && cached && !m.hidden && (m.lostLeases || raises)
 }
 
 // followHeader checks that a size which a READ has raised shows no padding.

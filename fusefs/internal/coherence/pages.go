@@ -51,6 +51,7 @@ type pageState struct {
 	settledAt uint64     // nodeTable.bumps then
 	queries   []*Request // the requests in progress that ask for the size
 	lastWrite *reply     // the last WRITE, until a READ has waited for it; may be nil
+	lastEnd   uint64     // the size that its thread raises the kernel's to
 	writer    uint32     // the thread that has last announced a buffered write
 	short     *shortRead // changes of the size wait for it; may be nil
 

@@ -214,7 +214,7 @@ const (
 )
 
 // lowerSize has the kernel ask for the size if its own is beyond end. It returns the kernel's size or
-// unknownSize, and the clock before it looked, or 0 if a write may yet raise the size. Once the helper has
+// unknownSize, and the clock before it looked, or 0 if a write may yet raise it beyond end. Once the helper has
 // started, it waits only briefly, because that may be waiting for this READ.
 func (f cachedFile) lowerSize(ctx *Request, r *pageRequest, end uint64) (size, seenAt uint64) {
 	ino, p, attempts := f.Inode(f.node), r.pages, 0
@@ -229,7 +229,7 @@ func (f cachedFile) lowerSize(ctx *Request, r *pageRequest, end uint64) (size, s
 		f.nodes.with(f.node, func(*nodeState) {
 			futile = futile || p.short != nil && p.short.failed != nil || p.buffersWrite()
 			threads = append(threads, p.writer) // a mapping can outlast its descriptor
-			if size, seenAt = unknownSize, f.nodes.clock.Load(); p.lastWrite != nil {
+			if size, seenAt = unknownSize, f.nodes.clock.Load(); p.lastWrite != nil && p.lastEnd > end {
 				seenAt = 0
 			}
 		})

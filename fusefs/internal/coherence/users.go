@@ -110,7 +110,8 @@ func (f cachedFile) noteSplice(ctx *Request, h *Handle) {
 
 // admitReader precedes the reply that lets a read(2) begin, and holds it back while the size changes. It
 // gives up its lease for that, because the change may wait for a recall.
-func (f cachedFile) admitReader(ctx *Request) {
+func (f cachedFile) admitReader(ctx *Request, size uint64) {
+	raising := false
 	f.poll(ctx, func() (admitted bool) {
 		admitted = true
 		f.nodes.with(f.node, func(n *nodeState) {
@@ -118,6 +119,7 @@ func (f cachedFile) admitReader(ctx *Request) {
 			if admitted = p.readers == 0 || p.extending == 0 && (p.growth == nil || !p.growth.quiet); admitted && p.readers > 0 && ctx.Thread != 0 {
 				p.addUser(ctx, false)
 			}
+			raising = p.lastWrite != nil && p.lastEnd > size
 		})
 		if !admitted {
 			f.kernel.WillBlock(ctx.Number)
@@ -128,6 +130,10 @@ func (f cachedFile) admitReader(ctx *Request) {
 		}
 		return admitted
 	})
+	if raising { // a READ would have to fail while the writer waits for its page
+		f.kernel.WillBlock(ctx.Number)
+		f.awaitLastWrite(ctx, f.node)
+	}
 }
 
 // withholdAttrs reports whether a reply must not be cacheable, so that each read(2) announces itself.
