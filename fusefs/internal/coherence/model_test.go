@@ -98,7 +98,7 @@ func TestKernelModel(t *testing.T) {
 		"whole pages":        {localWrites: true, mapping: true, lostLeases: true, shared: true, wholePages: modelSteps},
 		"growing pages":      {localWrites: true, mapping: true, shared: true, wholePages: 20, follows: true},
 		"appends, unmapped":  {truncations: true, localWrites: true, appends: true},
-		"appends here":       {truncations: true, localWrites: true, appends: true, mapping: true, rareSeeds: []uint64{920960, 941850}},
+		"appends here":       {truncations: true, localWrites: true, appends: true, mapping: true, rareSeeds: []uint64{5289, 6753, 920960, 941850}},
 		"leaves whole pages": {truncations: true, localWrites: true, mapping: true, lostLeases: true, shared: true, wholePages: 10},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -163,7 +163,9 @@ func (t *nodeTable) beginPages(ctx *Request, at span, phase pagePhase, w *write)
 	}
 	n := t.nodes[at.node]
 	if w != nil && !w.back && n.isOpen() && n.mayEndInPage() {
-		w.gap = span{w.node, n.likelySize, w.end}
+		if w.gap = (span{w.node, n.likelySize, w.end}); p.growthGap.end > 0 { // which may have yet to take effect
+			w.gap.start = min(w.gap.start, p.growthGap.start)
+		}
 	}
 	p.mtime.count(r, n.maxSize)
 	p.used, p.requests = p.used || r.locksPages(), append(p.requests, r)
