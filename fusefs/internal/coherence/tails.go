@@ -98,7 +98,9 @@ func (f cachedFile) clearTails(ctx *Request, size uint64, readers bool, onPage f
 func (s *Tracker) checkTail(ctx *Request, w *write) error {
 	size, cut, gap := w.file.Attr().Size, false, span{}
 	replaced := slices.ContainsFunc(w.reads, func(read uint64) bool { return read > ctx.Number })
+	shared := w.reread && !s.leases.Private(s.Inode(w.node))
 	s.nodes.with(w.node, func(n *nodeState) {
+		replaced = replaced || shared && size != n.pages.lastEnd // a resize may have dropped it before the WRITE was sent
 		from := max(n.size, n.written)
 		spoilt := from < min(size, w.start) && (from|n.maxSize|w.start)%uint64(kernelPage) != 0
 		if w.appends {
