@@ -65,6 +65,18 @@ func TestWriteThatACutMayHaveZeroedFails(t *testing.T) { // G1
 	}
 }
 
+// The write may have copied its data before the cut, and not yet have arrived. G1
+func TestGrowthDoesNotHideACutFromAWrite(t *testing.T) {
+	withSharedFile(t, func(f *fixture, _ uint64) {
+		f.askForCapabilities()
+		f.resizeElsewhere(100)
+		f.stat()
+		f.resizeElsewhere(200)
+		f.stat()
+		f.writeBy(writeThread, 99, "a\x00", 0, unix.EINTR)
+	})
+}
+
 func TestLocalChangesOfSizeDoNotDelayOrFailWrites(t *testing.T) {
 	withCut(t, func(f *fixture, run func()) {
 		run()

@@ -82,7 +82,7 @@ func (f cachedFile) clearTails(ctx *Request, size uint64, readers bool, onPage f
 	}
 	f.nodes.with(f.node, func(n *nodeState) {
 		n.pages.tails = slices.DeleteFunc(n.pages.tails, func(t tail) bool { return t.off < size && t.at < began })
-		if c := n.pages.cut; c != nil && c == cut && c.size < size {
+		if c := n.pages.cut; c != nil && c == cut && c.size < size && (ctx.locked || !n.mayWriteUnannounced()) {
 			n.pages.cut = nil
 		}
 	})
