@@ -22,6 +22,7 @@ const (
 type appendOffsets struct {
 	list    []uint64
 	floor   uint64 // the kernel's size is at least this
+	set     uint64 // unless 0, 1 more than a size that a SETATTR may apply after a notification
 	unknown bool   // the list lacks what a predecessor knew
 	locking bool   // a notification waits for the inode's lock
 }
@@ -49,12 +50,13 @@ func (n *nodeState) noteWritten(w span) {
 	if slices.Contains(a.list, w.start) && !slices.Contains(a.list, w.end) {
 		a.list = append(a.list, w.end)
 	}
-	a.ruleOutBelow(w.end)
+	a.ruleOutBelow(w.end, true)
 	a.unknown = a.unknown && n.change == 0 // after a crash, maxSize is unknown too
 }
 
-func (a *appendOffsets) ruleOutBelow(size uint64) {
-	a.list = slices.DeleteFunc(a.list, func(offset uint64) bool { return offset < size })
+// ruleOutBelow follows a growth, which locked says was under the inode's lock.
+func (a *appendOffsets) ruleOutBelow(size uint64, locked bool) {
+	a.list = slices.DeleteFunc(a.list, func(offset uint64) bool { return offset < size && (locked || offset+1 != a.set) })
 }
 
 // sizeSet precedes a reply whose size the kernel always applies. Only O_TRUNC does so without the inode's lock.
@@ -68,6 +70,19 @@ func (t *nodeTable) sizeSet(id uint64, locked bool) {
 	})
 }
 
+// orderSetSize follows sizeSet for a SETATTR, whose size may undo a growth. Later growths wait for its thread.
+// If one may not, that size stays a possible offset.
+func (n *nodeState) orderSetSize(ctx *Request, size uint64, unseen bool) {
+	if !n.isOpen() {
+		return
+	}
+	n.unapplied = &reply{thread: ctx.Thread, request: ctx.Number}
+	if unseen || size != n.maxSize || n.pages.growth != nil {
+		n.noteSize(size)
+		n.offsets.set, n.size = size+1, min(n.size, size)
+	}
+}
+
 // sizeRaised follows a notification of a size. It rules out the former ones once the inode lock has been
 // free, or at once if the caller holds that.
 func (s *Tracker) sizeRaised(node, size uint64, locked bool) {
@@ -75,7 +90,7 @@ func (s *Tracker) sizeRaised(node, size uint64, locked bool) {
 	s.nodes.with(node, func(n *nodeState) {
 		a := &n.offsets
 		if a.floor = size; n.writable == 0 || locked {
-			a.ruleOutBelow(size)
+			a.ruleOutBelow(size, locked)
 		} else if locks = !a.locking && !s.weakExpiry; locks {
 			a.locking = true
 		}
@@ -91,7 +106,7 @@ func (s *Tracker) sizeRaised(node, size uint64, locked bool) {
 			again = false
 			s.nodes.with(node, func(n *nodeState) {
 				a := &n.offsets
-				a.ruleOutBelow(min(size, a.floor))
+				a.ruleOutBelow(min(size, a.floor), false)
 				again, size = a.floor > size, a.floor
 				a.locking, a.unknown = again, false
 			})

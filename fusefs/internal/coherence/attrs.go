@@ -42,7 +42,10 @@ func (s *Tracker) ReplySetAttr(ctx *Request, attr *client.Attr, truncated bool) 
 	ctx.began = s.nodes.clock.Load()
 	cacheable := s.report(ctx, node, attr)
 	s.nodes.sizeSet(node, true)
-	s.nodes.with(node, func(n *nodeState) { n.ownerMoved, n.modeMoved = false, false }) // the kernel holds the inode's lock
+	s.nodes.with(node, func(n *nodeState) {
+		n.ownerMoved, n.modeMoved = false, false // the kernel holds the inode's lock
+		n.orderSetSize(ctx, attr.Size, s.hidden(ctx) && !truncated)
+	})
 	if !cacheable {
 		return 0
 	}

@@ -186,6 +186,31 @@ func TestFirstReadRaisesTheSizeOfTheLastWrite(t *testing.T) { // G1
 	})
 }
 
+// The kernel applies the size of a SETATTR even after a growth, and RWF_APPEND then begins there. G1
+func TestSetAttrCannotUndoAGrowthUnnoticed(t *testing.T) {
+	t.Run("later growth", func(t *testing.T) {
+		withSharedFile(t, func(f *fixture, page uint64) {
+			run := f.starve()
+			f.ReplySetAttr(f.request(silentThread), new(f.file.attr), false)
+			f.using, f.nodes.nodes[f.id].pages.users = nil, nil
+			f.resizeElsewhere(5 * page)
+			waitsFor(t, f.stat, run)
+		})
+	})
+	t.Run("earlier growth", func(t *testing.T) {
+		withSharedFile(t, func(f *fixture, page uint64) {
+			f.file.ttl = time.Second // so that the reply gets no newer attributes
+			old := f.file.attr
+			f.resizeElsewhere(5 * page)
+			f.stat()
+			f.ReplySetAttr(f.request(writeThread), &old, false)
+			if f.sizeRaised(f.id, 5*page, false); !f.CheckOffset(f.id, 3*page).Possible {
+				t.Error("an append cannot have the size of the reply")
+			}
+		})
+	})
+}
+
 // A write-back that waits for the truncation has zeroed its page from that size on; see shrinkTo.
 func TestSizeThatTheKernelIgnoresDuringATruncationIsNotTakenForItsOwn(t *testing.T) { // G1
 	withPadding(t, func(f *fixture, size uint64) {
