@@ -22,7 +22,8 @@ const (
 type appendOffsets struct {
 	list    []uint64
 	floor   uint64 // the kernel's size is at least this
-	set     uint64 // unless 0, 1 more than a size that a SETATTR may apply after a notification
+	set     uint64 // unless 0, 1 more than a size that SETATTR or LINK may apply after a notification
+	pinned  bool   // or after a write; see pinOffset
 	unknown bool   // the list lacks what a predecessor knew
 	locking bool   // a notification waits for the inode's lock
 }
@@ -54,9 +55,9 @@ func (n *nodeState) noteWritten(w span) {
 	a.unknown = a.unknown && n.change == 0 // after a crash, maxSize is unknown too
 }
 
-// ruleOutBelow follows a growth, which locked says was under the inode's lock.
-func (a *appendOffsets) ruleOutBelow(size uint64, locked bool) {
-	a.list = slices.DeleteFunc(a.list, func(offset uint64) bool { return offset < size && (locked || offset+1 != a.set) })
+// ruleOutBelow follows a growth, by a write or else by a notification.
+func (a *appendOffsets) ruleOutBelow(size uint64, written bool) {
+	a.list = slices.DeleteFunc(a.list, func(offset uint64) bool { return offset < size && (written && !a.pinned || offset+1 != a.set) })
 }
 
 // sizeSet precedes a reply whose size the kernel always applies. Only O_TRUNC does so without the inode's lock.
@@ -83,6 +84,19 @@ func (n *nodeState) orderSetSize(ctx *Request, size uint64, unseen bool) {
 	}
 }
 
+// pinOffset keeps the size of a hidden caller's LINK possible until its directory has been unlocked. No write can
+// wait for that: the directory's next holder may be waiting for the file's lock.
+func (f cachedFile) pinOffset(size uint64, unlocked <-chan struct{}) {
+	f.nodes.with(f.node, func(n *nodeState) {
+		n.noteSize(size)
+		n.offsets.set, n.offsets.pinned = size+1, true
+	})
+	go func() {
+		<-unlocked
+		f.nodes.with(f.node, func(n *nodeState) { n.offsets.pinned = n.offsets.pinned && n.offsets.set != size+1 })
+	}()
+}
+
 // sizeRaised follows a notification of a size. It rules out the former ones once the inode lock has been
 // free, or at once if the caller holds that.
 func (s *Tracker) sizeRaised(node, size uint64, locked bool) {
@@ -90,7 +104,7 @@ func (s *Tracker) sizeRaised(node, size uint64, locked bool) {
 	s.nodes.with(node, func(n *nodeState) {
 		a := &n.offsets
 		if a.floor = size; n.writable == 0 || locked {
-			a.ruleOutBelow(size, locked)
+			a.ruleOutBelow(size, false)
 		} else if locks = !a.locking && !s.weakExpiry; locks {
 			a.locking = true
 		}

@@ -51,6 +51,9 @@ func (s *Tracker) report(ctx *Request, node uint64, attr *client.Attr) (cacheabl
 	if cancel {
 		s.notify(node, -1, 0)
 	}
+	if cutter != nil && ctx.links && s.hidden(ctx) {
+		s.file(node).pinOffset(attr.Size, s.file(ctx.node).whenUnlocked())
+	}
 	if cutter != nil && returned != nil {
 		s.followed.Add(1)
 		go func() {
@@ -67,6 +70,13 @@ func (s *Tracker) report(ctx *Request, node uint64, attr *client.Attr) (cacheabl
 // the file, or asks for the reply to be cancelled. t.mu is held.
 func (t *nodeTable) noteUser(ctx *Request, id uint64, attr *client.Attr) (cutter *user, cancel bool) {
 	n := t.nodes[id]
+	if ctx.links && n.isOpen() { // nothing cancels that reply, and the size may grow before it is applied
+		n.addTail(tail{attr.Size, t.clock.Add(1), attr.Size != pageStart(attr.Size)})
+		if n.pages.growth != nil {
+			n.offsets.set = attr.Size + 1
+		}
+		return n.pages.addUser(ctx, true), false
+	}
 	if !n.mayResize(attr) {
 		if n.isOpen() && n.pages.readers > 0 && ctx.Thread != 0 {
 			n.pages.addUser(ctx, false)

@@ -211,6 +211,19 @@ func TestSetAttrCannotUndoAGrowthUnnoticed(t *testing.T) {
 	})
 }
 
+// The kernel applies the size of a LINK even after later writes, and RWF_APPEND then begins there. G1
+func TestLinkCannotUndoAWriteUnnoticed(t *testing.T) {
+	withSharedFile(t, func(f *fixture, page uint64) {
+		run, link, old := f.starve(), f.request(silentThread), f.file.attr
+		f.writeBy(writeThread, 3*page, "a", fuse.WRITE_LOCKOWNER, 0)
+		link.links = true
+		if f.report(link, f.id, &old); !f.CheckOffset(f.id, 3*page).Possible || !f.CheckOffset(f.id, 3*page+1).Possible {
+			t.Error("an append cannot have the size of the reply, or that of the write")
+		}
+		waitsFor(t, func() { f.writeBy(writeThread, 3*page+1, "b", fuse.WRITE_LOCKOWNER, 0) }, run)
+	})
+}
+
 // A write-back that waits for the truncation has zeroed its page from that size on; see shrinkTo.
 func TestSizeThatTheKernelIgnoresDuringATruncationIsNotTakenForItsOwn(t *testing.T) { // G1
 	withPadding(t, func(f *fixture, size uint64) {
