@@ -116,15 +116,24 @@ func New(cfg Config) *Manager {
 	return m
 }
 
-// Health assesses a chunk's chain. It gives silent members more time than repair does, because a
-// chain without a good replica would otherwise accept a worse one too soon.
+// Health assesses a chunk's chain.
 func (m *Manager) Health(c state.Chunk) health.Chain {
-	giveUp := m.cfg.DeadAfter + max(m.cfg.DeadAfter, m.cfg.RepairDelay)
 	members := m.cfg.Nodes.Members(c)
 	if c.Shared() && !m.fencing.has(c.ID) { // otherwise no snapshot has shown it; see unfenced.go
 		health.MarkUnfenced(c, members)
 	}
-	return health.Assess(c, members, giveUp)
+	return health.Assess(c, members, m.giveUpAfter())
+}
+
+// reportedHealth is Health without the suspicion that a replica has a write that a snapshot lacks.
+func (m *Manager) reportedHealth(c state.Chunk) health.Chain {
+	return health.Assess(c, m.cfg.Nodes.Members(c), m.giveUpAfter())
+}
+
+// giveUpAfter gives silent members more time than repair does, because a chain without a good replica
+// would otherwise accept a worse one too soon.
+func (m *Manager) giveUpAfter() time.Duration {
+	return m.cfg.DeadAfter + max(m.cfg.DeadAfter, m.cfg.RepairDelay)
 }
 
 // Readers returns the members of a chunk's chain. Those that clients must not use have no address.
@@ -221,7 +230,7 @@ func (m *Manager) Redundancy(c state.Chunk) (count int) {
 // Set logs the next version of a chunk with a new chain. The caller holds the chunk's lock, and
 // a member of the new chain must have adopted the current version.
 func (m *Manager) Set(c state.Chunk, chain []proto.NodeID, why Reason) (state.Chunk, error) {
-	return m.set(c, chain, why, m.Health(c).MayLoseWrites(chain))
+	return m.set(c, chain, why, m.reportedHealth(c).MayLoseWrites(chain))
 }
 
 // set is Set. lossy says that the next version may lack acknowledged bytes.

@@ -98,6 +98,12 @@ func TestLaggingMemberCatchesUpWithABrokenChain(t *testing.T) {
 	})
 }
 
+func (f fixture) snapshotUnderFence() {
+	storetest.Apply(f.t, f.Store, &state.SetFence{Required: 1, Issued: 1})
+	taken := storetest.Apply(f.t, f.Store, &state.CreateSnapshot{Name: "s", UUID: uuid.UUID{1}})
+	storetest.Apply(f.t, f.Store, &state.ReadySnapshot{ID: taken.Snapshot})
+}
+
 // The head has missed a snapshot's fence, and has applied a write that the others refused.
 func TestRefusedWriteStaysOutOfASnapshot(t *testing.T) {
 	for name, test := range map[string]struct {
@@ -113,9 +119,7 @@ func TestRefusedWriteStaysOutOfASnapshot(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			run(t, func(t *testing.T, f fixture) {
 				f.chunk = f.AddChunk(100, 1, 2)
-				storetest.Apply(t, f.Store, &state.SetFence{Required: 1, Issued: 1})
-				taken := storetest.Apply(t, f.Store, &state.CreateSnapshot{Name: "s", UUID: uuid.UUID{1}})
-				storetest.Apply(t, f.Store, &state.ReadySnapshot{ID: taken.Snapshot})
+				f.snapshotUnderFence()
 				f.Put(1, f.chunk.ID, &pb.ReplicaState{Version: 1, Length: 200, Broken: true})
 				test.tail.Version, test.tail.Length = 1, 100
 				f.Put(2, f.chunk.ID, test.tail)
@@ -133,6 +137,22 @@ func TestRefusedWriteStaysOutOfASnapshot(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Raising the version makes the replica unclean for a moment. That is no sign of a refused write,
+// or of a lost one.
+func TestLoneReplicaOfASnapshotCatchesUp(t *testing.T) {
+	run(t, func(t *testing.T, f fixture) {
+		f.chunk = f.AddChunk(100, 1, 2)
+		f.snapshotUnderFence()
+		storetest.Apply(t, f.Store, &state.SetChain{Chunk: f.chunk.ID, From: 1, To: 2, Chain: []proto.NodeID{1, 3}})
+		f.Put(1, f.chunk.ID, &pb.ReplicaState{Version: 1, Length: 100})
+		f.Kill(3)
+		if err := f.CatchUp(t.Context(), f.Chunk(f.chunk.ID)); err != nil {
+			t.Fatal(err)
+		}
+		f.expect("3: 1 (3)")
+	})
 }
 
 func TestAbsentMembersStayIfTheSoleSourceCannotSync(t *testing.T) {

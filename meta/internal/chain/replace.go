@@ -233,7 +233,7 @@ func (m *Manager) replace(ctx context.Context, c state.Chunk, f failure) (state.
 		if f.waited && len(f.suspects) == 0 {
 			failed = m.Advance(ctx, c, survivors)
 		} else {
-			failed = m.resync(ctx, c, survivors, f.unwritten)
+			failed = m.resync(ctx, m.Health(c), survivors, f.unwritten)
 		}
 		if len(failed) == 0 || len(joiners) == 0 {
 			writable = c

@@ -32,7 +32,7 @@ import (
 // members that have it already. It returns the nodes that failed; if the source failed, the others
 // were not tried. The caller holds the chunk's lock.
 func (m *Manager) Resync(ctx context.Context, c state.Chunk, nodes []proto.NodeID) (failed []proto.NodeID) {
-	return m.resync(ctx, c, nodes, false)
+	return m.resync(ctx, m.Health(c), nodes, false)
 }
 
 // Advance is Resync after a change of version that no failed write has caused. If the nodes are
@@ -56,12 +56,11 @@ func (m *Manager) Advance(ctx context.Context, c state.Chunk, nodes []proto.Node
 }
 
 // resync is Resync that creates empty replicas of an unwritten chunk if there are none.
-func (m *Manager) resync(ctx context.Context, c state.Chunk, nodes []proto.NodeID, unwritten bool) (failed []proto.NodeID) {
+func (m *Manager) resync(ctx context.Context, h health.Chain, nodes []proto.NodeID, unwritten bool) (failed []proto.NodeID) {
 	if len(nodes) == 0 {
 		return nil
 	}
-	h := m.Health(c)
-	source := h.ResyncSource(nodes)
+	c, source := h.Chunk, h.ResyncSource(nodes)
 	if source.Node == 0 || source.Holds.Version == 0 && !unwritten || c.Committed && h.NeedsGuess(source) {
 		return nodes // a disconnected member may have the data
 	}
@@ -168,6 +167,11 @@ func (m *Manager) Overrule(ctx context.Context, c state.Chunk, source proto.Node
 
 // raise resyncs nodes at the next version without changing the chain.
 func (m *Manager) raise(ctx context.Context, c state.Chunk, nodes []proto.NodeID, why Reason) (state.Chunk, error) {
+	// adoptVersion leaves replicas unclean, which must not be taken for a sign of a refused write.
+	assess := m.reportedHealth
+	if slices.ContainsFunc(m.Health(c).Members, func(x registry.Member) bool { return x.Holds.Unfenced && slices.Contains(nodes, x.Node) }) {
+		assess = m.Health
+	}
 	if err := m.adoptVersion(ctx, c, nodes); err != nil {
 		return c, err
 	}
@@ -178,7 +182,7 @@ func (m *Manager) raise(ctx context.Context, c state.Chunk, nodes []proto.NodeID
 	if why == Convert {
 		m.Advance(ctx, c, nodes)
 	} else {
-		m.Resync(ctx, c, nodes)
+		m.resync(ctx, assess(c), nodes, false)
 	}
 	return m.reload(c)
 }

@@ -147,7 +147,9 @@ func (c *Cluster) execute(node proto.NodeID, cmd *pb.NodeCommand) {
 		case set != nil && s.replicas[id] == nil && !set.Create:
 			kind = proto.NoReplica
 		case set != nil:
-			s.replicas[id] = &pb.ReplicaState{Chunk: id, Version: set.Version, Unclean: set.Unclean, Length: s.replicas[id].GetLength()}
+			old := s.replicas[id]
+			s.replicas[id] = &pb.ReplicaState{Chunk: id, Version: set.Version, Unclean: set.Unclean, Length: old.GetLength()}
+			s.replicas[id].Complete = set.Unclean && (!old.GetUnclean() || old.GetComplete())
 		case fetch != nil:
 			source := c.servers[proto.NodeID(fetch.Sources[0].Node)].replicas[cmp.Or(fetch.OfChunk, id)]
 			if source.GetBroken() { // it serves nothing where the write has failed
