@@ -11,9 +11,10 @@ import (
 const (
 	setupFirst = "distrifs setup --disk /srv/disk1"
 
-	// configuration prints what setup may change. A running server changes none of it.
+	// configuration prints what setup may change. A running server changes none of it, but may store a backup.
 	configuration = `cat /etc/fstab /etc/distrifs/*.conf 2>&1 || true
-		find /etc/distrifs /var/lib/distrifs /srv/disk1 /etc/systemd/system \( -name '*.pem' -o -name superblock -o -name 'distrifs*' \) 2>/dev/null | sort || true
+		find /etc/distrifs /var/lib/distrifs /srv/disk1 /etc/systemd/system -name backups -prune -o \
+			\( -name '*.pem' -o -name superblock -o -name 'distrifs*' \) -print 2>/dev/null | sort || true
 		stat -c %U /srv/disk1; ls /mnt`
 )
 
