@@ -161,7 +161,7 @@ func (r *report) endPackage(e event, p *testedPackage) {
 				}
 			}
 		}
-		for _, test := range slices.Sorted(maps.Keys(p.output)) {
+		for _, test := range slices.SortedFunc(maps.Keys(p.output), subtestsFirst) {
 			if test != "" {
 				add(verdictFirst(test, p.output[test]))
 			}
@@ -171,6 +171,9 @@ func (r *report) endPackage(e event, p *testedPackage) {
 		r.print(text.String())
 	}
 }
+
+// subtestsFirst orders names so that the cause of a failure precedes the logs that its parent adds.
+func subtestsFirst(a, b string) int { return strings.Compare(a+"/\xff", b+"/\xff") }
 
 // verdictFirst puts a test's "--- FAIL" line before its output, as go test does without -v.
 func verdictFirst(test string, lines []string) []string {

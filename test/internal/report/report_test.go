@@ -44,6 +44,13 @@ func TestReport(t *testing.T) {
 			failures: "--- FAIL: TestB (1s)\nwrong\nFAIL p\t[step]\n",
 		},
 		{
+			name: "a subtest precedes its parent",
+			input: events("output|p|TestA/b|--- FAIL: TestA/b (1s)", "fail|p|TestA/b", "output|p|TestA|--- FAIL: TestA (1s)",
+				"fail|p|TestA", "output|p||FAIL p", "fail|p"),
+			out:      "--- FAIL: TestA/b (1s)\n--- FAIL: TestA (1s)\nFAIL p\t[step]\n",
+			failures: "--- FAIL: TestA/b (1s)\n--- FAIL: TestA (1s)\nFAIL p\t[step]\n",
+		},
+		{
 			name:     "a time-out ends no test",
 			input:    events("run|p|TestA", "output|p|TestA|panic: test timed out", "output|p||FAIL p", "fail|p"),
 			out:      "--- unfinished: TestA\npanic: test timed out\nFAIL p\t[step]\n",
