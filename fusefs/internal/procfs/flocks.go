@@ -248,13 +248,10 @@ func (f *Flocks) locksOf(p *task, d *directory) (locks []Flock) {
 	if !outdated {
 		return locks
 	}
-	if p.descriptors > manyDescriptors && f.tasks.now.Sub(p.scanned) < rescanTime && f.isUnlocked(number) {
+	if f.tasks.now.Sub(p.longScan) < rescanTime && f.isUnlocked(number) {
 		return nil
 	}
-	if d.descriptors[process] = nil; own == nil { // an opener may have yet to get its descriptor
-		delete(d.descriptors, process)
-	}
-	return f.scan(p, number)
+	return f.scan(p, d)
 }
 
 // isUnlocked reports whether /proc/locks shows that nobody locks a directory. It releases f.mu.
@@ -273,25 +270,33 @@ func (f *Flocks) isUnlocked(number uint64) bool {
 	return err == nil && bytes.Equal(list, again)
 }
 
-// scan notes a process's descriptors of all open directories, and returns its locks on one.
-func (f *Flocks) scan(p *task, number uint64) (locks []Flock) {
-	process := p.PID
-	p.scanned = f.tasks.now
-	found := map[*directory][]int{}
+// scan notes a process's descriptors of all open directories, and returns its locks on one. It releases
+// f.mu in between, so that a process with many descriptors holds up no other.
+func (f *Flocks) scan(p *task, of *directory) (locks []Flock) {
+	process, began := p.PID, f.tasks.now
+	f.mu.Unlock()
 	all := numbersIn(fdinfoOf(process))
-	p.descriptors = len(all)
+	f.lock()
+	found := map[*directory][]int{}
 	last := 0
 	for _, fd := range all {
+		f.mu.Unlock()
+		if f.lock(); len(all) > manyDescriptors {
+			p.longScan = f.tasks.now
+		}
 		info := f.infos.read(p, fd)
 		if d := f.dirs[info.number]; d != nil {
 			found[d] = append(found[d], fd)
 			last = max(last, fd)
 		}
-		if info.number == number {
+		if info.number == of.number {
 			locks = append(locks, info.locks...)
 		}
 	}
-	p.otherFiles = last - p.openDirs
+	p.scanned, p.otherFiles = began, last-p.openDirs
+	if of.descriptors[process] = nil; of.opens[process] == 0 { // an opener may have yet to get its descriptor
+		delete(of.descriptors, process)
+	}
 	for d, fds := range found {
 		fds = append(fds, d.descriptors[process]...)
 		slices.Sort(fds)

@@ -171,6 +171,23 @@ func TestFlocksAreFoundAmongManyDescriptors(t *testing.T) {
 	w.expect(number, w.self, Flock{true, true, w.self})
 }
 
+func TestScanHoldsUpNobody(t *testing.T) {
+	w, dir := watch(t), t.TempDir()
+	var number uint64
+	for range 100 {
+		_, number = w.open(dir)
+	}
+	var reads, most uint64
+	w.now = func() time.Time { // each time that the mutex is taken
+		reads, most = w.infos.reads, max(most, w.infos.reads-reads)
+		return w.clock
+	}
+	w.HeldBy(number, w.self)
+	if w.now(); reads < 100 || most > 2*nearby {
+		t.Errorf("%d of %d descriptors were read without releasing the mutex", most, reads)
+	}
+}
+
 func TestPollsDoNotSpoilTheGuessOfADescriptor(t *testing.T) {
 	const dirs = 100
 	w := watch(t)

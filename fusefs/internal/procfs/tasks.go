@@ -26,8 +26,8 @@ type task struct {
 	checked  time.Time
 
 	// Of a process, for Flocks.
-	scanned     time.Time
-	descriptors int // at that scan
+	scanned  time.Time // when the last complete scan began
+	longScan time.Time // when a scan of many descriptors last ran
 	// The sum of these is a guess at the descriptor of its latest open.
 	openDirs, otherFiles int
 }
