@@ -83,7 +83,7 @@ func (s *fileSystem) absent(ctx *call, out *fuse.EntryOut, at backend.Entry, err
 // Forget implements fuse.RawFileSystem.
 func (s *fileSystem) Forget(node, lookups uint64) { s.caches.Forget(node, lookups) }
 
-// newEntry serves a request that creates an inode or a name.
+// newEntry serves a request that creates an inode.
 func (s *fileSystem) newEntry(cancel <-chan struct{}, in *fuse.InHeader, how use, name string, out *fuse.EntryOut, create func(*call) (client.Attr, error)) fuse.Status {
 	ctx := s.begin(cancel, in)
 	defer ctx.end()
@@ -137,14 +137,27 @@ func (s *fileSystem) Readlink(cancel <-chan struct{}, in *fuse.InHeader) ([]byte
 
 // Link implements fuse.RawFileSystem.
 func (s *fileSystem) Link(cancel <-chan struct{}, in *fuse.LinkIn, name string, out *fuse.EntryOut) fuse.Status {
-	defer out.SetAttrTimeout(0) // the kernel applies this reply even after a notification
-	return s.newEntry(cancel, &in.InHeader, byPath, name, out, func(ctx *call) (client.Attr, error) {
-		s.caches.HoldsLock(&ctx.req, in.Oldnodeid)
-		if err := s.awaitDirLocks(ctx, changing|byPath, in.Oldnodeid); err != nil {
-			return client.Attr{}, err
-		}
-		return s.backend.Link(ctx, s.backend.Cred(&in.Caller, 0), s.caches.RealInode(in.Oldnodeid), s.inode(in.NodeId), name)
-	})
+	ctx := s.begin(cancel, &in.InHeader)
+	defer ctx.end()
+	s.caches.HoldsLock(&ctx.req, in.Oldnodeid)
+	if err := s.awaitDirLocks(ctx, changing|byPath, in.NodeId); err != nil {
+		return s.status(err)
+	}
+	if err := s.awaitDirLocks(ctx, changing|byPath, in.Oldnodeid); err != nil {
+		return s.status(err)
+	}
+	at := s.entry(in.NodeId, name)
+	attr, err := s.backend.Link(ctx, s.backend.Cred(&in.Caller, 0), s.caches.RealInode(in.Oldnodeid), at.Dir, name)
+	if err != nil {
+		return s.status(err)
+	}
+	s.changed(ctx, nil, in.NodeId)
+	if out.NodeId = s.caches.LinkDecoy(&ctx.req, in.Oldnodeid, at, &attr); out.NodeId != 0 {
+		s.fillAttr(&out.Attr, &attr)
+	} else {
+		s.fillEntry(ctx, out, coherence.FromLink, at, &attr)
+	}
+	return fuse.OK
 }
 
 // Unlink implements fuse.RawFileSystem.

@@ -22,10 +22,16 @@ const (
 type appendOffsets struct {
 	list    []uint64
 	floor   uint64 // the kernel's size is at least this
-	set     uint64 // unless 0, 1 more than a size that SETATTR or LINK may apply after a notification
-	pinned  bool   // or after a write; see pinOffset
 	unknown bool   // the list lacks what a predecessor knew
 	locking bool   // a notification waits for the inode's lock
+}
+
+func (n *nodeState) mostOffset() uint64 {
+	most := n.maxSize
+	for _, offset := range n.offsets.list {
+		most = max(most, offset)
+	}
+	return most
 }
 
 // noteSize precedes a change of the kernel's size to this, which may not happen, even while the file is
@@ -48,53 +54,26 @@ func (n *nodeState) noteSize(size uint64) {
 // noteWritten precedes a reply that gives the kernel at least the end of a range, under the inode's lock.
 func (n *nodeState) noteWritten(w span) {
 	a := &n.offsets
-	if slices.Contains(a.list, w.start) && !slices.Contains(a.list, w.end) {
+	if len(a.list) > 0 && slices.Min(a.list) < w.end && !slices.Contains(a.list, w.end) {
 		a.list = append(a.list, w.end)
 	}
-	a.ruleOutBelow(w.end, true)
+	a.ruleOutBelow(w.end)
 	a.unknown = a.unknown && n.change == 0 // after a crash, maxSize is unknown too
 }
 
-// ruleOutBelow follows a growth, by a write or else by a notification.
-func (a *appendOffsets) ruleOutBelow(size uint64, written bool) {
-	a.list = slices.DeleteFunc(a.list, func(offset uint64) bool { return offset < size && (written && !a.pinned || offset+1 != a.set) })
+func (a *appendOffsets) ruleOutBelow(size uint64) {
+	a.list = slices.DeleteFunc(a.list, func(offset uint64) bool { return offset < size })
 }
 
-// sizeSet precedes a reply whose size the kernel always applies. Only O_TRUNC does so without the inode's lock.
-func (t *nodeTable) sizeSet(id uint64, locked bool) {
+// emptied precedes the reply to an open with O_TRUNC, which the kernel applies without the inode's lock.
+func (t *nodeTable) emptied(id uint64) {
 	t.with(id, func(n *nodeState) {
-		if locked || n.writable <= 1 {
+		if n.writable <= 1 {
 			n.offsets = appendOffsets{locking: n.offsets.locking}
 		} else {
 			n.noteSize(0)
 		}
 	})
-}
-
-// orderSetSize follows sizeSet for a SETATTR, whose size may undo a growth. Later growths wait for its thread.
-// If one may not, that size stays a possible offset.
-func (n *nodeState) orderSetSize(ctx *Request, size uint64, unseen bool) {
-	if !n.isOpen() {
-		return
-	}
-	n.unapplied = &reply{thread: ctx.Thread, request: ctx.Number}
-	if unseen || size != n.maxSize || n.pages.growth != nil {
-		n.noteSize(size)
-		n.offsets.set, n.size = size+1, min(n.size, size)
-	}
-}
-
-// pinOffset keeps the size of a hidden caller's LINK possible until its directory has been unlocked. No write can
-// wait for that: the directory's next holder may be waiting for the file's lock.
-func (f cachedFile) pinOffset(size uint64, unlocked <-chan struct{}) {
-	f.nodes.with(f.node, func(n *nodeState) {
-		n.noteSize(size)
-		n.offsets.set, n.offsets.pinned = size+1, true
-	})
-	go func() {
-		<-unlocked
-		f.nodes.with(f.node, func(n *nodeState) { n.offsets.pinned = n.offsets.pinned && n.offsets.set != size+1 })
-	}()
 }
 
 // sizeRaised follows a notification of a size. It rules out the former ones once the inode lock has been
@@ -104,7 +83,7 @@ func (s *Tracker) sizeRaised(node, size uint64, locked bool) {
 	s.nodes.with(node, func(n *nodeState) {
 		a := &n.offsets
 		if a.floor = size; n.writable == 0 || locked {
-			a.ruleOutBelow(size, false)
+			a.ruleOutBelow(size)
 		} else if locks = !a.locking && !s.weakExpiry; locks {
 			a.locking = true
 		}
@@ -120,7 +99,7 @@ func (s *Tracker) sizeRaised(node, size uint64, locked bool) {
 			again = false
 			s.nodes.with(node, func(n *nodeState) {
 				a := &n.offsets
-				a.ruleOutBelow(min(size, a.floor), false)
+				a.ruleOutBelow(min(size, a.floor))
 				again, size = a.floor > size, a.floor
 				a.locking, a.unknown = again, false
 			})
@@ -146,7 +125,7 @@ func (s *Tracker) CheckOffset(node, offset uint64) (o AppendOffset) {
 		o.Size = n.maxSize
 		o.Beyond = offset >= n.maxSize || len(list) > 0 && offset >= slices.Min(list)
 		o.Excluded = !o.Possible && !o.Unknown && (!o.Beyond && offset < max(n.size, n.written) ||
-			offset > slices.Max(append([]uint64{n.maxSize}, list...)) && !n.inherited)
+			offset > n.mostOffset() && !n.inherited)
 	})
 	return o
 }

@@ -24,7 +24,7 @@ func (s *Tracker) ReplySearchAttr(ctx *Request, attr *client.Attr) {
 	s.report(ctx, s.NodeIn(ctx, attr.Inode), attr)
 }
 
-// ReplySetAttr is ReplyAttr for SETATTR, whose reply the kernel applies whatever came in between.
+// ReplySetAttr is ReplyAttr for SETATTR.
 func (s *Tracker) ReplySetAttr(ctx *Request, attr *client.Attr, truncated bool) time.Duration {
 	node := s.NodeIn(ctx, attr.Inode)
 	if ctx.locked = true; truncated { // the kernel cannot write pages back now
@@ -38,18 +38,44 @@ func (s *Tracker) ReplySetAttr(ctx *Request, attr *client.Attr, truncated bool) 
 			}
 		})
 	}
-	s.nodes.notified(node)
-	ctx.began = s.nodes.clock.Load()
-	cacheable := s.report(ctx, node, attr)
-	s.nodes.sizeSet(node, true)
-	s.nodes.with(node, func(n *nodeState) {
-		n.ownerMoved, n.modeMoved = false, false // the kernel holds the inode's lock
-		n.orderSetSize(ctx, attr.Size, s.hidden(ctx) && !truncated)
-	})
-	if !cacheable {
+	if !s.reportCertain(ctx, node, attr) {
 		return 0
 	}
 	return s.leases.CacheTTL()
+}
+
+// reportCertain is report for SETATTR and LINK. Their callers hold the inode's lock, and apply the reply
+// whatever came in between. So it waits for the other changes of an open file's size, and later ones wait for
+// it. Its own size may be outdated and no program sees it, so unless it truncates, it keeps the kernel's.
+func (s *Tracker) reportCertain(ctx *Request, node uint64, attr *client.Attr) (cacheable bool) {
+	ctx.certain = true
+	s.poll(context.WithoutCancel(ctx), func() bool {
+		busy := false
+		s.afterShortReads(node, nil, func(n *nodeState) {
+			if n.isOpen() && n.truncations == 0 {
+				if busy = n.pages.growth != nil; busy {
+					return
+				}
+				if attr.Size != n.likelySize && n.likelySize != unknownSize {
+					attr.Size, ctx.oldSize = n.likelySize, true
+				}
+			}
+			s.nodes.cancelReplies(n)
+			ctx.began, n.certain = n.notifiedAt, &reply{thread: ctx.Thread, request: ctx.Number}
+		})
+		if busy {
+			s.kernel.WillBlock(ctx.Number)
+		}
+		return !busy
+	})
+	cacheable = s.report(ctx, node, attr) && !ctx.oldSize
+	s.nodes.with(node, func(n *nodeState) {
+		n.ownerMoved, n.modeMoved = false, false
+		if n.offsets = (appendOffsets{locking: n.offsets.locking}); attr.Size != n.maxSize {
+			n.noteSize(attr.Size)
+		}
+	})
+	return cacheable
 }
 
 // Changed precedes the reply to a request that changed nodes with their locks held.

@@ -34,6 +34,12 @@ func (n *nodeState) mayResize(attr *client.Attr) bool {
 	return (n.isNewSize(attr.Size) || returning || n.doubted != 0) && attr.Mode&unix.S_IFMT == unix.S_IFREG && n.access != access{}
 }
 
+// mayCut is mayResize for a given reply. Only as a cutter does a hidden caller keep growths from overtaking one
+// that is certain.
+func (t *nodeTable) mayCut(ctx *Request, n *nodeState, attr *client.Attr) bool {
+	return n.mayResize(attr) || ctx.certain && n.isOpen() && !t.threads.Visible(ctx.Thread)
+}
+
 func (n *nodeState) isNewSize(size uint64) bool {
 	return size != max(n.size, n.written) || size != n.maxSize
 }
@@ -51,9 +57,6 @@ func (s *Tracker) report(ctx *Request, node uint64, attr *client.Attr) (cacheabl
 	if cancel {
 		s.notify(node, -1, 0)
 	}
-	if cutter != nil && ctx.links && s.hidden(ctx) {
-		s.file(node).pinOffset(attr.Size, s.file(ctx.node).whenUnlocked())
-	}
 	if cutter != nil && returned != nil {
 		s.followed.Add(1)
 		go func() {
@@ -70,14 +73,7 @@ func (s *Tracker) report(ctx *Request, node uint64, attr *client.Attr) (cacheabl
 // the file, or asks for the reply to be cancelled. t.mu is held.
 func (t *nodeTable) noteUser(ctx *Request, id uint64, attr *client.Attr) (cutter *user, cancel bool) {
 	n := t.nodes[id]
-	if ctx.links && n.isOpen() { // nothing cancels that reply, and the size may grow before it is applied
-		n.addTail(tail{attr.Size, t.clock.Add(1), attr.Size != pageStart(attr.Size)})
-		if n.pages.growth != nil {
-			n.offsets.set = attr.Size + 1
-		}
-		return n.pages.addUser(ctx, true), false
-	}
-	if !n.mayResize(attr) {
+	if !t.mayCut(ctx, n, attr) {
 		if n.isOpen() && n.pages.readers > 0 && ctx.Thread != 0 {
 			n.pages.addUser(ctx, false)
 		}
@@ -86,7 +82,8 @@ func (t *nodeTable) noteUser(ctx *Request, id uint64, attr *client.Attr) (cutter
 	p := t.pagesOf(id)
 	_, revealsTail := p.tailBelow(attr.Size)
 	besideWrite := p.wroteAt > ctx.began || p.buffersWrite()
-	if cancel = n.isOpen() && n.truncations == 0 && (revealsTail || n.access == accessOf(attr) && (besideWrite || attr.Change < n.change)); cancel {
+	overtakes := attr.Size < n.likelySize && n.certain != nil && !n.certain.applied.Load()
+	if cancel = n.isOpen() && n.truncations == 0 && !ctx.certain && (revealsTail || overtakes || n.access == accessOf(attr) && (besideWrite || attr.Change < n.change)); cancel {
 		if ctx.Thread != 0 {
 			p.addUser(ctx, false)
 		}

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/fusefs/internal/backend"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -81,6 +83,18 @@ func (s *Tracker) ChangedEntries(entries ...Place) {
 	for _, ino := range s.decoys.behind(entries) {
 		s.notify(s.Node(ino), -1, 0)
 	}
+}
+
+// LinkDecoy precedes ReplyEntry for a LINK, and is like CheckLookup. The kernel applies that reply's size even
+// after later writes, which only the inode's lock keeps out. The caller that links a decoy has locked the decoy.
+func (s *Tracker) LinkDecoy(ctx *Request, source uint64, entry backend.Entry, attr *client.Attr) (decoy uint64) {
+	if !isDecoy(source) {
+		return 0
+	}
+	at := s.placeOf(ctx, entry)
+	s.nodes.with(at.Dir, func(*nodeState) { s.dentries.noteDentry(0, at) })
+	s.notify(s.Node(attr.Inode), -1, 0)
+	return s.decoys.add(attr.Inode, at, nil)
 }
 
 // RealInode is Inode for a request that sees through a decoy.

@@ -16,6 +16,7 @@ type EntrySource int
 const (
 	FromLookup EntrySource = iota
 	FromCreate
+	FromLink // of a node that is no decoy; see LinkDecoy
 )
 
 // ReplyEntry precedes a reply with an inode, counts the lookup, and returns the timeouts. NodeIn then has
@@ -27,7 +28,7 @@ func (s *Tracker) ReplyEntry(ctx *Request, source EntrySource, entry backend.Ent
 		s.dentries.chooseNode(ctx, source, at, attr)
 	}
 	node := s.NodeIn(ctx, attr.Inode)
-	ctx.lookup = source == FromLookup
+	ctx.lookup, ctx.locked = source == FromLookup, source == FromLink
 	s.preparePages(ctx, attr)
 	sleeps := s.nodes.mayDropPages(node, attr)
 	withheld := source == FromLookup && s.withholdMtime(ctx, attr, false) || ctx.oldSize
@@ -46,13 +47,18 @@ func (s *Tracker) ReplyEntry(ctx *Request, source EntrySource, entry backend.Ent
 		}
 		s.dentries.uncache(ctx, attr.Inode)
 	}
-	if source == FromCreate {
+	if source != FromLookup {
 		if !isDir {
 			s.nodes.with(at.Dir, func(*nodeState) { s.dentries.noteDentry(0, at) })
 		}
 		s.nodes.withChange(at.Dir, ctx.Number, func(c *ownChange) { c.created, c.maySleep = node, sleeps })
 	}
-	current := s.report(ctx, node, attr) && !withheld
+	var current bool
+	if source == FromLink {
+		current = s.reportCertain(ctx, node, attr)
+	} else {
+		current = s.report(ctx, node, attr) && !withheld
+	}
 	entryTTL = s.leases.CacheTTL()
 	leased := entryTTL == 0
 	if ctx.newName || !leased && (isAlias(node) || s.nodes.hasAlias(entry.Dir)) { // see samefile.go and aliases.go
@@ -72,7 +78,7 @@ func (s *Tracker) ReplyEntry(ctx *Request, source EntrySource, entry backend.Ent
 	if known {
 		cacheable = source == FromLookup
 	}
-	if current && (cacheable || !leased) {
+	if current && (cacheable || !leased) && source != FromLink {
 		s.nodes.with(node, func(n *nodeState) {
 			n.cachedEntry = true
 			if source == FromCreate {

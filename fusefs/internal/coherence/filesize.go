@@ -53,6 +53,7 @@ func (s *Tracker) fitSize(ctx *Request, attr *client.Attr) error {
 	if shrinks { // a READ would have to fail while a write waits for its page
 		s.kernel.WillBlock(ctx.Number)
 		s.awaitLastWrite(ctx, node)
+		s.awaitCertain(ctx, node)
 	}
 	if !needsLease || s.leases.CacheTTL() > 0 {
 		return s.fitPages(ctx, attr)
@@ -244,11 +245,14 @@ func (s *Tracker) growForMapping(ctx *Request, h *Handle, r *pageRequest) {
 		return
 	}
 	defer s.nodes.with(r.node, func(n *nodeState) { s.nodes.endGrowth(r.node, n) })
-	if s.leases.CacheTTL() > 0 || s.file(r.node).clearTails(ctx, attr.Size, false, onlyCutters(failOnPage), func(uint64) {}) != nil {
+	if s.leases.CacheTTL() > 0 {
 		return
 	}
 	s.kernel.WillBlock(ctx.Number)
 	s.awaitUnapplied(ctx, r.node)
+	if s.file(r.node).clearTails(ctx, attr.Size, false, onlyCutters(failOnPage), func(uint64) {}) != nil {
+		return
+	}
 	request := &Request{began: ctx.began}
 	s.file(r.node).startExtension(ctx, g, func() { s.extend(request, &attr, g) })
 	s.nodes.with(r.node, func(n *nodeState) {

@@ -62,7 +62,7 @@ func (s *Tracker) Open(ctx *Request, node uint64, file File, flags uint32) *Hand
 		s.nodes.addPushed(node, &attr)
 		ctx.SizeError = s.fitSize(ctx, &attr) // mappings, splice and appends do not ask for attributes
 	} else {
-		s.nodes.sizeSet(node, false)
+		s.nodes.emptied(node)
 	}
 	return h
 }

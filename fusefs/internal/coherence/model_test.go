@@ -57,6 +57,7 @@ type scenario struct {
 	lateCuts    bool // see modelKernel
 	lateFault   bool // nobody reads, and the mapping is first used after a few changes; see lateWriters
 	chmods      bool // each change also sets new permissions
+	links       bool // a further program calls link and utimes
 	pushes      bool // the other client pushes sizes, which may arrive late
 	denials     bool // see modelFile
 	splicers    int  // further readers that use sendfile, which takes the page cache even for a direct handle
@@ -88,6 +89,12 @@ func TestKernelModel(t *testing.T) {
 		"hidden, chmod":      {truncations: true, mapping: true, hidden: true, chmods: true},
 		"pushes":             {truncations: true, localWrites: true, pushes: true},
 		"denied leases":      {truncations: true, localWrites: true, pushes: true, denials: true},
+		"links":              {localWrites: true, pushes: true, links: true},
+		"links, mapped":      {truncations: true, localWrites: true, mapping: true, pushes: true, links: true},
+		"hidden links, lost": {truncations: true, localWrites: true, mapping: true, lostLeases: true, links: true, hidden: true, rareSeeds: []uint64{5506}},
+		"links, denied":      {truncations: true, localWrites: true, pushes: true, links: true, denials: true},
+		"links, appends":     {truncations: true, localWrites: true, appends: true, mapping: true, lostLeases: true, links: true},
+		"hidden links":       {truncations: true, localWrites: true, mapping: true, pushes: true, links: true, hidden: true, rareSeeds: []uint64{55, 5435}},
 		"chmod":              {truncations: true, mapping: true, chmods: true},
 		"late cuts":          {truncations: true, localWrites: true, mapping: true, shared: true, lateCuts: true, rareSeeds: []uint64{163}},
 		"late fault":         {truncations: true, localWrites: true, mapping: true, lateFault: true},
@@ -186,6 +193,9 @@ func (m *model) run() {
 		}
 		if m.mapping {
 			m.start(unix.O_RDWR, m.storeToHeader)
+		}
+		if m.links {
+			m.loop(m.newProgram(), func(t *thread, random *rand.Rand) { m.changeUnderLock(t, random.IntN(2) == 0) })
 		}
 		if m.follows {
 			m.start(unix.O_RDONLY, m.followHeader)

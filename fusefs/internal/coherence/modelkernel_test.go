@@ -45,7 +45,8 @@ type modelKernel struct {
 	sizeUnstable      bool // FUSE_I_SIZE_UNSTABLE
 	noSec             bool // S_NOSEC
 	inodeLocked       bool
-	writing           span // through the page cache; a write-back leaves those pages alone
+	appendAt          uint64 // the size when a write took that lock
+	writing           span   // through the page cache; a write-back leaves those pages alone
 	zeroesOnWriteBack bool
 	lateCuts          bool // a thread that applies a new size is descheduled for longer
 	lateWriters       bool // so are a direct writer before it raises the size, and a write-back that has zeroed
@@ -314,18 +315,22 @@ func (k *modelKernel) askForAttrs(t *thread, h *Handle, reply func(*Request, *cl
 		k.file.check(r.SizeError)
 	})
 	k.trace(t, "GETATTR of version", version, "gives", attr.Size, ttl)
-	mtime = uint64(attr.Mtime.Unix())
 	if ok && k.version == version && !k.sizeUnstable {
-		oldSize, oldTime := k.size, k.mtime
-		k.version++
-		k.size, k.mtime, k.mode, k.attrsUntil, k.noSec = attr.Size, mtime, attr.Mode, time.Now().Add(ttl), false
-		if oldSize != attr.Size {
-			k.cut(t, attr.Size)
-		} else if oldTime != mtime {
-			k.invalidate(t, 0, k.maxSize)
-		}
+		k.apply(t, attr, ttl, true)
 	}
-	return attr.Size, mtime
+	return attr.Size, uint64(attr.Mtime.Unix())
+}
+
+// apply is fuse_change_attributes. That of a SETATTR keeps the pages if only the time has changed.
+func (k *modelKernel) apply(t *thread, attr client.Attr, ttl time.Duration, comparesTimes bool) {
+	oldSize, oldTime := k.size, k.mtime
+	k.version++
+	k.size, k.mtime, k.mode, k.attrsUntil, k.noSec = attr.Size, uint64(attr.Mtime.Unix()), attr.Mode, time.Now().Add(ttl), false
+	if oldSize != attr.Size {
+		k.cut(t, attr.Size)
+	} else if oldTime != k.mtime && comparesTimes {
+		k.invalidate(t, 0, k.maxSize)
+	}
 }
 
 // fill returns the handler of a READ for locked pages, and fuse_readpages_end with fuse_short_read.
@@ -414,12 +419,23 @@ func (k *modelKernel) read(t *thread, h *Handle, off uint64, size int) (data []b
 }
 
 func (k *modelKernel) serveWrite(r *Request, h *Handle, off uint64, data []byte, flags uint32) error {
-	in, nothing := writeIn(modelNode, off, r.Number), func() error { return nil }
+	in, prepare := writeIn(modelNode, off, r.Number), func() error { return nil }
 	if in.WriteFlags, in.Flags = flags, h.flags; flags != fuse.WRITE_CACHE {
 		k.tracker.HoldsLock(r, modelNode)
+		prepare = k.checkAppendOffset
 	}
-	_, err := k.tracker.Write(r, h, in, data, nothing, nothing)
+	_, err := k.tracker.Write(r, h, in, data, prepare, func() error { return nil })
 	return err
+}
+
+// checkAppendOffset fails if the mount would not recognize RWF_APPEND in the write that has the inode's lock.
+func (k *modelKernel) checkAppendOffset() error {
+	var off uint64
+	k.locked(func() { off = k.appendAt })
+	if at := k.tracker.CheckOffset(modelNode, off); !at.Possible {
+		k.locked(func() { k.file.fail("an append at %d would overwrite what is there: %+v", off, at) })
+	}
+	return nil
 }
 
 func (k *modelKernel) lockInode(t *thread) (unlock func()) {
@@ -439,7 +455,7 @@ func (k *modelKernel) seekEnd(t *thread, h *Handle) {
 // write is fuse_file_write_iter.
 func (k *modelKernel) write(t *thread, h *Handle, off uint64, data []byte) (n int, err error) {
 	defer k.lockInode(t)()
-	if h.flags&unix.O_APPEND != 0 {
+	if k.appendAt = k.size; h.flags&unix.O_APPEND != 0 {
 		off = k.size
 	}
 	if end := off + uint64(len(data)); h.bypasses {
@@ -540,6 +556,24 @@ func (k *modelKernel) truncate(t *thread, size uint64) (err error) {
 	}
 	k.sizeUnstable = false
 	return nil
+}
+
+// changeUnderLock is fuse_do_setattr without a size, or fuse_link.
+func (k *modelKernel) changeUnderLock(t *thread, links bool) {
+	defer k.lockInode(t)()
+	t.outsideRead = true
+	var attr client.Attr
+	k.call(t, func(r *Request) {
+		k.tracker.HoldsLock(r, modelNode)
+		if attr, _ = k.file.GetAttr(r, modelNode); links {
+			k.tracker.ReplyEntry(r, FromLink, backend.Entry{}, &attr)
+		} else {
+			k.tracker.ReplySetAttr(r, &attr, false)
+		}
+	})
+	k.trace(t, "SETATTR or LINK gives", attr.Size)
+	k.apply(t, attr, 0, links)
+	t.outsideRead = false
 }
 
 // fault is filemap_fault. It maps the page at an offset.

@@ -65,6 +65,7 @@ type nodeState struct {
 
 	cachedEntry bool   // a reply that may create the inode had cacheable attributes
 	unapplied   *reply // to be applied before the next notification; may be nil
+	certain     *reply // see reportCertain; may be nil
 
 	// The attributes reported last.
 	change     uint64 // the highest
@@ -192,7 +193,7 @@ func (t *nodeTable) report(ctx *Request, id uint64, attr *client.Attr) (cacheabl
 	if latest && !ctx.oldSize { // which leaves the growth to other replies
 		n.change, n.maxSize = attr.Change, max(n.maxSize, attr.Size)
 	}
-	ignored := cancel || n.notifiedAt > ctx.began && !ctx.links
+	ignored := cancel || n.notifiedAt > ctx.began && !ctx.certain
 	n.noteOwner(attr, ignored)
 	if !ignored {
 		if n.access != accessOf(attr) && (n.access != access{} || id == fuse.FUSE_ROOT_ID) {
@@ -205,10 +206,7 @@ func (t *nodeTable) report(ctx *Request, id uint64, attr *client.Attr) (cacheabl
 		if n.pages != nil {
 			n.pages.mtime.set(attr)
 		}
-		if ctx.links && n.isOpen() { // a write may yet raise the size again
-			n.expectSize(attr.Size)
-			n.maxSize = max(n.maxSize, attr.Size)
-		} else if latest || !n.inPageCache() {
+		if latest || !n.inPageCache() {
 			n.resize(ctx, attr.Size)
 		} else { // the kernel may yet ignore it
 			n.size, n.maxSize = min(n.size, attr.Size), max(n.maxSize, attr.Size)

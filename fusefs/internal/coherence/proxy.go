@@ -84,7 +84,7 @@ func (f cachedFile) putModeFirst(ctx *Request, n *nodeState, attr *client.Attr) 
 // that is over.
 func (f cachedFile) restrainHidden(ctx *Request, attr *client.Attr) <-chan struct{} {
 	resizes := false
-	f.nodes.with(f.node, func(n *nodeState) { resizes = n.mayResize(attr) && n.truncations == 0 })
+	f.nodes.with(f.node, func(n *nodeState) { resizes = f.nodes.mayCut(ctx, n, attr) && n.truncations == 0 })
 	if resizes && ctx.locked && !(f.weakExpiry && ctx.sizeOnly) {
 		return f.whenUnlocked()
 	}

@@ -67,6 +67,20 @@ func TestAFileThatWasLinkedBeforeItsRemovalCanBeLinked(t *testing.T) { // G4
 	})
 }
 
+// The caller has not locked the file, whose size the reply would set beside its writes. G1
+func TestLinkOfADecoyGivesADecoy(t *testing.T) {
+	withMovedFile(t, func(f *fixture) {
+		at := backend.Entry{Dir: proto.RootInode, Name: "c"}
+		f.lookUp(7, "a", false)
+		if node := f.LinkDecoy(f.request(7), f.lookUp(7, "b", false), at, &f.file.attr); node == 0 || !isDecoy(node) || f.RealInode(node) != f.file.attr.Inode {
+			t.Errorf("the reply has node %#x", node)
+		}
+		if node := f.LinkDecoy(f.request(7), f.id, at, &f.file.attr); node != 0 {
+			t.Errorf("a link of the file itself gets node %#x", node)
+		}
+	})
+}
+
 // Another mount exchanges two directories after the kernel has looked one up for rmdir. G4
 func TestADirectoryThatTheKernelTakesForRemovedGetsAnAlias(t *testing.T) {
 	withMovedFile(t, func(f *fixture) {

@@ -134,19 +134,22 @@ func (t *nodeTable) endNotification(sent *notification, dropped span) {
 // larger size.
 func (s *Tracker) reachedEnd(ctx *Request, r *pageRequest, end uint64) error {
 	s.file(r.node).checkDoubtedSize(ctx, end)
-	p, below, beyond := r.pages, false, false
+	p, lowers, below, beyond := r.pages, false, false, false
+	if s.nodes.with(r.node, func(n *nodeState) { lowers = end < n.likelySize && n.certain != nil }); lowers {
+		s.kernel.WillBlock(ctx.Number)
+		s.awaitCertain(ctx, r.node)
+	}
 	s.nodes.with(r.node, func(n *nodeState) {
 		if g := p.growth; g != nil && r.admittedAt > g.since { // this READ knows better
 			g.size = min(g.size, end)
 		}
+		if end < n.mostOffset() { // the count may lower the size, even one that the kernel has kept unseen
+			n.noteSize(end)
+		}
 		// A mapping shows the padding anyway. And until a count is applied, this one could cancel it.
 		below = p.readers > 0 && (end < min(r.expected, n.maxSize) || p.short != nil)
 		if n.size, n.written = min(n.size, end), min(n.written, end); !below {
-			if end < n.maxSize {
-				n.noteSize(end)
-				beyond = end == r.start && r.end-r.start > uint64(kernelPage)
-			}
-			if !beyond {
+			if beyond = end < n.maxSize && end == r.start && r.end-r.start > uint64(kernelPage); !beyond {
 				n.expectSize(min(n.likelySize, end))
 			}
 			n.addTail(tail{end, r.admittedAt, true})
@@ -187,6 +190,7 @@ func (s *Tracker) reachedEnd(ctx *Request, r *pageRequest, end uint64) error {
 	})
 	if sent != nil {
 		s.awaitLastWrite(ctx, r.node)
+		s.awaitCertain(ctx, r.node)
 		s.settlePages(ctx, r, sent)
 	} else if !refused {
 		return nil
@@ -338,7 +342,7 @@ func (p *pageState) endLastWrite(thread uint32) {
 func (s *Tracker) settlePages(ctx *Request, r *pageRequest, sent *notification) {
 	s.kernel.InodeNotify(r.node, -1, 0)
 	s.nodes.endNotification(sent, span{node: r.node})
-	if s.awaitNotifications(ctx, r.node) { // only a SETATTR can have come in between, and that sets the size itself
+	if s.awaitNotifications(ctx, r.node) { // only a truncation can have come in between, and that sets the size itself
 		s.nodes.with(r.node, func(*nodeState) { r.pages.settled, r.pages.settledAt = r.span, sent.bumps })
 	}
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"maps"
-	"math"
 	"slices"
 	"time"
 
@@ -138,7 +137,7 @@ func (s *Tracker) InheritFiles(from *succession.Handover) (invalidate func(conte
 		f.Bases.Lost = f.Bases.Lost || !ok
 		n.size, n.maxSize, n.change, n.access = f.Size, f.MaxSize, f.Change, access{f.Mode, f.UID, f.GID}
 		if n.likelySize, n.offsets.unknown = f.MaxSize, true; !ok { // any page may have stores; see cropWriteBack
-			n.likelySize = math.MaxUint64
+			n.likelySize = unknownSize
 		}
 		n.oldPages, n.pages.used, n.pages.read, n.pages.mapped = false, true, true, f.Mapped
 		if s.bases.Import(id, f.Bases); s.bases.Writable(id) {

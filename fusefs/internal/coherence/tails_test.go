@@ -187,7 +187,7 @@ func TestFirstReadRaisesTheSizeOfTheLastWrite(t *testing.T) { // G1
 }
 
 // The kernel applies the size of a SETATTR even after a growth, and RWF_APPEND then begins there. G1
-func TestSetAttrCannotUndoAGrowthUnnoticed(t *testing.T) {
+func TestSetAttrCannotUndoAGrowth(t *testing.T) {
 	t.Run("later growth", func(t *testing.T) {
 		withSharedFile(t, func(f *fixture, page uint64) {
 			run := f.starve()
@@ -204,23 +204,10 @@ func TestSetAttrCannotUndoAGrowthUnnoticed(t *testing.T) {
 			f.resizeElsewhere(5 * page)
 			f.stat()
 			f.ReplySetAttr(f.request(writeThread), &old, false)
-			if f.sizeRaised(f.id, 5*page, false); !f.CheckOffset(f.id, 3*page).Possible {
-				t.Error("an append cannot have the size of the reply")
+			if old.Size != 5*page {
+				t.Errorf("the reply lowers the size to %d", old.Size)
 			}
 		})
-	})
-}
-
-// The kernel applies the size of a LINK even after later writes, and RWF_APPEND then begins there. G1
-func TestLinkCannotUndoAWriteUnnoticed(t *testing.T) {
-	withSharedFile(t, func(f *fixture, page uint64) {
-		run, link, old := f.starve(), f.request(silentThread), f.file.attr
-		f.writeBy(writeThread, 3*page, "a", fuse.WRITE_LOCKOWNER, 0)
-		link.links = true
-		if f.report(link, f.id, &old); !f.CheckOffset(f.id, 3*page).Possible || !f.CheckOffset(f.id, 3*page+1).Possible {
-			t.Error("an append cannot have the size of the reply, or that of the write")
-		}
-		waitsFor(t, func() { f.writeBy(writeThread, 3*page+1, "b", fuse.WRITE_LOCKOWNER, 0) }, run)
 	})
 }
 
@@ -255,6 +242,18 @@ func TestRecallDoesNotWaitForAFailedWrite(t *testing.T) {
 		began := time.Now()
 		if f.Revoke(t.Context(), f.Inode(f.id), nil)(); err == nil || time.Since(began) > time.Second {
 			t.Errorf("the write gave %v, and the recall took %v", err, time.Since(began))
+		}
+	})
+}
+
+// After a truncation that the kernel may have ignored, its size is either the old one or the write's end. G1
+func TestAppendMayFollowAWriteAcrossALowerSize(t *testing.T) {
+	withSharedFile(t, func(f *fixture, page uint64) {
+		f.file.ttl = 0
+		f.resizeElsewhere(page)
+		f.stat()
+		if f.writeBy(writeThread, page-1, "ab", fuse.WRITE_LOCKOWNER, 0); !f.CheckOffset(f.id, page+1).Possible {
+			t.Error("an append cannot begin where the write has ended")
 		}
 	})
 }

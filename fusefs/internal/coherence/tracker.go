@@ -207,12 +207,12 @@ type Request struct {
 	node            uint64
 	began           uint64 // nodeTable.clock
 	locked          bool   // its caller holds the file's inode lock
+	certain         bool   // and applies the reply even after a notification; see reportCertain
 	leased          bool   // a recall waits for its attributes
 	leasedAt        uint64 // the clock when those were asked for
 	sizeOnly        bool   // no program sees its attributes; see QuerySize
 	newName         bool   // a lookup that would have got a decoy in a rename; see samefile.go
-	links           bool   // it is a LINK; see noteUser
-	lookup, oldSize bool   // see putModeFirst
+	lookup, oldSize bool   // see putModeFirst and reportCertain
 	needsLease      bool   // even if it has been denied one, or has given it up
 	finish          func() // may be nil
 
@@ -226,7 +226,7 @@ type Request struct {
 	held     map[Place]uint64 // by a rename; see dentries.heldAt
 }
 
-const opLink, opRead, opGetXattr = 13, 15, 22
+const opRead, opGetXattr = 15, 22
 
 // Begin starts a request.
 func (s *Tracker) Begin(ctx context.Context, header *fuse.InHeader) Request {
@@ -235,7 +235,6 @@ func (s *Tracker) Begin(ctx context.Context, header *fuse.InHeader) Request {
 		s.movedOn(header.Pid)
 	}
 	r := Request{Context: ctx, Number: header.Unique, Thread: header.Pid, node: header.NodeId, began: s.nodes.clock.Load(), nodes: &s.nodes}
-	r.links = header.Opcode == opLink
 	if d, ok := s.decoys.get(header.NodeId); ok && header.Opcode != opGetXattr {
 		s.dentries.prepareRestart(r, d)
 	}

@@ -193,6 +193,7 @@ func (s *Tracker) endWrite(ctx *Request, h *Handle, r *pageRequest, err error) e
 		s.nodes.with(w.node, func(n *nodeState) {
 			if w.adds.end > 0 { // the kernel keeps its size
 				n.likelySize, n.written = min(n.likelySize, max(w.adds.start, n.size)), 0
+				n.noteSize(n.likelySize)
 			}
 		})
 		ctx.finish = func() { s.wrote(ctx, span{node: w.node}, nil) }
