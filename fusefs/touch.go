@@ -2,6 +2,7 @@ package fusefs
 
 import (
 	"context"
+	"errors"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
@@ -45,8 +46,11 @@ func (s kernelSizes) Refresh(thread uint32, ino proto.InodeID) <-chan struct{} {
 	return nil
 }
 
-func (s kernelSizes) LookUp(ctx context.Context, ino proto.InodeID) (uint64, error) {
-	return s.toucher.LookUp(ctx, ino)
+func (s kernelSizes) LookUp(ctx context.Context, ino proto.InodeID, rootLocked bool) (uint64, error) {
+	if rootLocked && s.syncs.sentinel == nil {
+		return 0, errors.ErrUnsupported
+	}
+	return s.toucher.LookUp(ctx, ino, rootLocked)
 }
 
 // answerRefresh answers the GETATTR that Refresh causes.

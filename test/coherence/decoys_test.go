@@ -1,6 +1,8 @@
 package coherence
 
 import (
+	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"net"
@@ -9,6 +11,7 @@ import (
 	"runtime"
 	"testing"
 
+	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/test/cluster"
@@ -17,6 +20,7 @@ import (
 func init() {
 	cluster.Register("renamed open files", renamedOpenFiles)
 	cluster.Register("uses of new names", usesOfNewNames)
+	cluster.Register("appends beside links", appendsBesideLinks)
 }
 
 // A thread that has just seen a file under its old name finds a decoy under the new one. The kernel
@@ -184,4 +188,56 @@ func watchRenamedFile(old string, rename func() string) error {
 	}
 	_, err = unix.Read(events, make([]byte, 4096))
 	return os.NewSyscallError("read the event", err)
+}
+
+// The kernel applies the size in the reply to a LINK whatever came in between. The inode's lock keeps writes
+// out meanwhile, but a caller that links a decoy has not taken it. And writes cancel the replies that bring a
+// higher link count, so a removal could leave the kernel with none. G1, G4
+func TestAppendsBesideLinks(t *testing.T) {
+	eachMapper(t, func(c *cluster.Cluster, mount mounter) {
+		c.Job("appends beside links", mount(c).Path, c.Mount().Path).Must()
+	})
+}
+
+func appendsBesideLinks(mounts []string) error {
+	return cmp.Or(appendBesideLinks(sharedDir(mounts)), appendBesideLinks(mounts[0], mounts[1]))
+}
+
+func appendBesideLinks(a, b string) error {
+	const rounds = 40
+	orPanic(errors.Join(os.WriteFile(a+"/0", nil, 0o644), put(b+"/contended", 0)))
+	fd, written := mustOpen(a, "0", unix.O_WRONLY), int64(0)
+	links, ctx := errgroup.WithContext(context.Background())
+	links.Go(func() error {
+		runtime.LockOSThread()
+		for i := range rounds {
+			old, next := fmt.Sprint("/", i), fmt.Sprint("/", i+1)
+			renamed := make(chan error, 1)
+			go func() { renamed <- os.Rename(b+old, b+next) }()
+			for len(renamed) == 0 && openPath(a+old) == nil { // so that the new name gives a decoy
+			}
+			if err := errors.Join(<-renamed, os.Link(a+next, a+"/here"), os.Remove(a+"/here"),
+				os.Link(b+next, b+"/there"), os.Remove(a+"/there")); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	go links.Wait() // which ends ctx
+	for ctx.Err() == nil {
+		n, err := byPwritev2(fd, []byte("record\n"), 0, unix.RWF_APPEND)
+		if err != nil {
+			return err
+		}
+		written += int64(n)
+	}
+	if err := errors.Join(links.Wait(), unix.Close(fd)); err != nil {
+		return err
+	}
+	if info, err := os.Stat(fmt.Sprint(b, "/", rounds)); err != nil {
+		return err
+	} else if info.Size() != written {
+		return fmt.Errorf("the file has %d of %d bytes", info.Size(), written)
+	}
+	return nil
 }

@@ -145,7 +145,7 @@ func (f *fixture) Using(_ uint32, among ...uint32) []uint32 {
 func (*fixture) Cached(uint32, proto.InodeID) (uint64, bool) { return 0, false }
 func (*fixture) Buffers(uint32) int                          { return 1 }
 func (*fixture) InSplice(uint32) procfs.Answer               { return procfs.No }
-func (*fixture) LookUp(context.Context, proto.InodeID) (uint64, error) {
+func (*fixture) LookUp(context.Context, proto.InodeID, bool) (uint64, error) {
 	return 0, errors.ErrUnsupported
 }
 func (*fixture) Refresh(uint32, proto.InodeID) <-chan struct{} { return nil }

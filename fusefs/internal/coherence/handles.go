@@ -131,7 +131,9 @@ func (t *nodeTable) countHandle(h *Handle, delta int) {
 	}
 	p := t.pagesOf(h.node)
 	if n := t.nodes[h.node]; h.flags&unix.O_ACCMODE != unix.O_RDONLY {
-		n.writable = max(0, n.writable+int32(delta))
+		if n.writable = max(0, n.writable+int32(delta)); n.writable == 0 {
+			delete(t.linked, h.node)
+		}
 	}
 	if n := t.nodes[h.node]; p.handles == 0 && len(n.offsets.list) > 0 { // the kernel may have ignored the later sizes
 		n.size = min(n.size, slices.Min(n.offsets.list))

@@ -687,7 +687,7 @@ func (k *modelKernel) Refresh(uint32, proto.InodeID) <-chan struct{} {
 }
 
 // LookUp is fuse_iget. The helper does one job at a time, and /proc may hide it too.
-func (k *modelKernel) LookUp(context.Context, proto.InodeID) (size uint64, _ error) {
+func (k *modelKernel) LookUp(context.Context, proto.InodeID, bool) (size uint64, _ error) {
 	returned := make(chan struct{})
 	defer close(returned)
 	k.locked(func() {

@@ -40,6 +40,10 @@ type nodeTable struct {
 
 	oldEntries bool // those of a crashed predecessor may not have expired; see digests.go
 
+	// The nodes that are open for writing and have had several names, and whether the kernel surely has
+	// their link count; see removals.go.
+	linked map[uint64]bool
+
 	// The nodes that matter to locks.
 	stale     map[uint64]bool   // have pages without a lease
 	unowned   map[uint64]uint64 // may have dirty pages that an unlock must write back; the clock of the last
@@ -109,7 +113,7 @@ func newNodeTable(threads Threads) nodeTable {
 		threads: threads, nodes: map[uint64]*nodeState{fuse.FUSE_ROOT_ID: {lookups: 1}}, revoked: map[uint64]int{},
 		sweeping: map[uint64]bool{}, restarts: map[uint32]uint64{}, deferred: map[*write]bool{},
 		stale: map[uint64]bool{}, unowned: map[uint64]uint64{}, appenders: map[uint64]int{},
-		subdirs: map[Place]uint64{}, aliases: map[proto.InodeID][]uint64{},
+		subdirs: map[Place]uint64{}, aliases: map[proto.InodeID][]uint64{}, linked: map[uint64]bool{},
 	}
 }
 
@@ -166,6 +170,7 @@ func (t *nodeTable) free(id uint64, n *nodeState) {
 	t.dropSubdir(id, n)
 	t.dropAlias(id)
 	delete(t.nodes, id)
+	delete(t.linked, id)
 	delete(t.stale, id)
 	delete(t.unowned, id)
 }
@@ -185,7 +190,9 @@ func (t *nodeTable) report(ctx *Request, id uint64, attr *client.Attr) (cacheabl
 	if n.pages != nil && !ctx.leased { // the size may be outdated, and cancel a short count
 		n.pages.settled = span{}
 	}
-	n.lastChange = attr.Change
+	if n.lastChange = attr.Change; n.writable > 0 && attr.Nlink > 1 {
+		t.linked[id] = ctx.certain || t.linked[id] && attr.Nlink == n.links
+	}
 	if !cancel || attr.Size > n.maxSize {
 		n.noteSize(attr.Size)
 	}

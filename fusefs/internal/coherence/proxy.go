@@ -45,7 +45,7 @@ func (s *Tracker) ApplyByProxy(ctx *Request, attr *client.Attr) error {
 	s.kernel.WillBlock(ctx.Number)
 	for attempt := 0; attempt < maxLookUps && (lacksMode || lacksSize); attempt++ {
 		var err error
-		if seen, err = s.sizes.LookUp(ctx, attr.Inode); err != nil {
+		if seen, err = s.sizes.LookUp(ctx, attr.Inode, false); err != nil {
 			break
 		}
 		s.nodes.with(node, func(n *nodeState) {

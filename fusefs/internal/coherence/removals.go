@@ -3,6 +3,8 @@ package coherence
 import (
 	"slices"
 
+	"github.com/hanwen/go-fuse/v2/fuse"
+
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/fusefs/internal/procfs"
 )
@@ -14,6 +16,7 @@ import (
 //
 //   - A directory's node that may be dead is not given again. An alias takes its place (aliases.go).
 //   - The kernel gets no lower count before it has applied the removal.
+//   - Writes cancel the replies with a higher count. So a helper brings that while the removal keeps them out.
 //   - If its count is too low already, a call that may be link(2) gets a decoy (decoys.go).
 
 // removals is the part of a Tracker that guards link counts.
@@ -21,6 +24,7 @@ type removals struct{ *Tracker }
 
 // BeginRemoval precedes an unlink, an rmdir or a rename that may replace its target.
 func (s *Tracker) BeginRemoval(ctx *Request, at Place) (end func(error)) {
+	removals{s}.raiseCount(ctx, at)
 	s.nodes.withChange(at.Dir, ctx.Number, func(c *ownChange) { c.removes, c.began = at.Name, s.nodes.clock.Add(1) })
 	probable, possible := s.dentries.heldAt(at)
 	return func(err error) {
@@ -31,6 +35,30 @@ func (s *Tracker) BeginRemoval(ctx *Request, at Place) (end func(error)) {
 		for _, node := range append(possible, probable) {
 			s.nodes.with(node, func(n *nodeState) { n.dead = true })
 		}
+	}
+}
+
+// raiseCount gives the kernel the link count of the file at a place, if that is being written and has other names.
+func (s removals) raiseCount(ctx *Request, at Place) {
+	var node uint64
+	s.nodes.with(at.Dir, func(*nodeState) {
+		for id, sure := range s.nodes.linked {
+			if !slices.ContainsFunc(s.nodes.nodes[id].names, func(seen sighting) bool { return seen.at == at }) {
+				continue
+			}
+			if s.nodes.linked[id] = false; !sure {
+				node = id
+			}
+		}
+	})
+	rootLocked := at.Dir == fuse.FUSE_ROOT_ID || ctx.node == fuse.FUSE_ROOT_ID
+	for attempt, applied := 0, node == 0; !applied && attempt < maxLookUps; attempt++ {
+		s.kernel.WillBlock(ctx.Number)
+		began := s.nodes.clock.Load()
+		if _, err := s.sizes.LookUp(ctx, s.Inode(node), rootLocked); err != nil {
+			return
+		}
+		s.nodes.with(node, func(n *nodeState) { applied = n.notifiedAt <= began })
 	}
 }
 

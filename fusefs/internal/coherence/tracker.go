@@ -50,8 +50,9 @@ type Sizes interface {
 	// Refresh starts a stat(2) that causes a GETATTR. It waits for the helper to start, and returns
 	// nil if that is busy.
 	Refresh(thread uint32, ino proto.InodeID) (done <-chan struct{})
-	// LookUp causes a LOOKUP whose Request has Returned, and returns the size after that.
-	LookUp(ctx context.Context, ino proto.InodeID) (size uint64, err error)
+	// LookUp causes a LOOKUP whose Request has Returned, and returns the size after that. It needs the root's
+	// lock, unless it is told that the caller has that.
+	LookUp(ctx context.Context, ino proto.InodeID, rootLocked bool) (size uint64, err error)
 }
 
 // Leases decides what the kernel may cache; see client.Client.

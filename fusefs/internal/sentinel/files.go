@@ -99,7 +99,7 @@ func (f *files) Serve(r transport.Request, number uint64, args []byte) bool {
 		f.kernel.Reply(number, 0, entryOf(dirNode))
 		return true
 	}
-	if r.Node != sentinelNode && r.Node != failingNode && r.Node != dirNode {
+	if r.Node != sentinelNode && r.Node != failingNode && r.Node != dirNode || r.Op == opLookup && len(args) > len(dirName) { // see LookUp
 		return false
 	}
 	if r.Op != opForget {

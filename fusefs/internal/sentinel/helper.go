@@ -28,7 +28,7 @@ const (
 const (
 	jobFormat                                    = "%s %s %d %d %d\n"
 	jobArm, jobFail, jobProbe, jobTouch, jobStat = "arm", "fail", "probe", "touch", "stat"
-	jobLookUp, jobNothing                        = "look-up", "nothing"
+	jobLookUp, jobLookUpAside, jobNothing        = "look-up", "look-up-aside", "nothing"
 )
 
 type job struct {
@@ -69,7 +69,7 @@ func work(j job) (uint64, error) {
 		return 0, probe(passedFile)
 	case jobTouch, jobStat:
 		return 0, touch(j)
-	case jobLookUp:
+	case jobLookUp, jobLookUpAside:
 		return lookUp(j)
 	}
 	dir, err := reach(j.device, j.thread, true)

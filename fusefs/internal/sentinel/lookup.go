@@ -35,7 +35,8 @@ type pendingLookUp struct {
 func lookUpName(secret uint64) string { return dirName + strconv.FormatUint(secret, 16) }
 
 // LookUp makes the kernel send a LOOKUP that stands for a regular file, and returns the kernel's size after it.
-func (t *Toucher) LookUp(ctx context.Context, ino proto.InodeID) (uint64, error) {
+// aside puts it in a Sentinel's directory, which needs no lock of the root while the kernel has that.
+func (t *Toucher) LookUp(ctx context.Context, ino proto.InodeID, aside bool) (uint64, error) {
 	if t == nil {
 		return 0, errNoHelper
 	}
@@ -44,7 +45,10 @@ func (t *Toucher) LookUp(ctx context.Context, ino proto.InodeID) (uint64, error)
 	if err != nil {
 		return 0, err
 	}
-	secret, size := rand.Uint64(), uint64(0)
+	kind, secret, size := jobLookUp, rand.Uint64(), uint64(0)
+	if aside {
+		kind = jobLookUpAside
+	}
 	p := &pendingLookUp{lookUpName(secret), ino, make(chan struct{})}
 	f.mu.Lock()
 	f.warmUp()
@@ -56,7 +60,7 @@ func (t *Toucher) LookUp(ctx context.Context, ino proto.InodeID) (uint64, error)
 		defer f.mu.Unlock()
 		f.pending.Store(p)
 		defer f.pending.Store(nil)
-		size, err = f.ask(job{kind: jobLookUp, device: t.device, number: secret})
+		size, err = f.ask(job{kind: kind, device: t.device, number: secret})
 	}()
 	select {
 	case <-p.done:
@@ -85,9 +89,11 @@ func lookUp(j job) (size uint64, err error) {
 	}
 	defer unix.Close(dir)
 	var st unix.Statx_t
-	stat := func() error {
-		return unix.Statx(dir, lookUpName(j.number), unix.AT_STATX_DONT_SYNC, unix.STATX_SIZE, &st)
+	path := lookUpName(j.number)
+	if j.kind == jobLookUpAside {
+		path = dirName + "/" + path
 	}
+	stat := func() error { return unix.Statx(dir, path, unix.AT_STATX_DONT_SYNC, unix.STATX_SIZE, &st) }
 	if err = stat(); err == nil && stat() == nil { // the failure of the second removes the dentry
 		err = errors.New("the name outlasts its lookup")
 	}
