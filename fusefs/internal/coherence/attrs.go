@@ -38,44 +38,10 @@ func (s *Tracker) ReplySetAttr(ctx *Request, attr *client.Attr, truncated bool) 
 			}
 		})
 	}
-	if !s.reportCertain(ctx, node, attr) {
+	if !s.file(node).reportCertain(ctx, attr) {
 		return 0
 	}
 	return s.leases.CacheTTL()
-}
-
-// reportCertain is report for SETATTR and LINK. Their callers hold the inode's lock, and apply the reply
-// whatever came in between. So it waits for the other changes of an open file's size, and later ones wait for
-// it. Its own size may be outdated and no program sees it, so unless it truncates, it keeps the kernel's.
-func (s *Tracker) reportCertain(ctx *Request, node uint64, attr *client.Attr) (cacheable bool) {
-	ctx.certain = true
-	s.poll(context.WithoutCancel(ctx), func() bool {
-		busy := false
-		s.afterShortReads(node, nil, func(n *nodeState) {
-			if n.isOpen() && n.truncations == 0 {
-				if busy = n.pages.growth != nil; busy {
-					return
-				}
-				if attr.Size != n.likelySize && n.likelySize != unknownSize {
-					attr.Size, ctx.oldSize = n.likelySize, true
-				}
-			}
-			s.nodes.cancelReplies(n)
-			ctx.began, n.certain = n.notifiedAt, &reply{thread: ctx.Thread, request: ctx.Number}
-		})
-		if busy {
-			s.kernel.WillBlock(ctx.Number)
-		}
-		return !busy
-	})
-	cacheable = s.report(ctx, node, attr) && !ctx.oldSize
-	s.nodes.with(node, func(n *nodeState) {
-		n.ownerMoved, n.modeMoved = false, false
-		if n.offsets = (appendOffsets{locking: n.offsets.locking}); attr.Size != n.maxSize {
-			n.noteSize(attr.Size)
-		}
-	})
-	return cacheable
 }
 
 // Changed precedes the reply to a request that changed nodes with their locks held.

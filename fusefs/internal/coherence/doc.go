@@ -15,6 +15,7 @@
 //   - A recall ends only when the pages read under the lease are gone (revoke.go).
 //   - The kernel's size grows only after its tail is dropped, and no thread uses that (tails.go, users.go).
 //     A file has one such growth at a time (filesize.go).
+//   - The reply to a SETATTR or LINK changes an open file's size only by a truncation (certain.go).
 //   - Only a thread that the mount can wait for applies a new size (proxy.go).
 //   - A size that another client pushes reaches the kernel before the answer (pushedsize.go).
 //   - No other client appends between the WRITEs of an append (appends.go).

@@ -55,7 +55,7 @@ func (s *Tracker) ReplyEntry(ctx *Request, source EntrySource, entry backend.Ent
 	}
 	var current bool
 	if source == FromLink {
-		current = s.reportCertain(ctx, node, attr)
+		current = s.file(node).reportCertain(ctx, attr)
 	} else {
 		current = s.report(ctx, node, attr) && !withheld
 	}

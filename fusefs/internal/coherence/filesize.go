@@ -53,7 +53,7 @@ func (s *Tracker) fitSize(ctx *Request, attr *client.Attr) error {
 	if shrinks { // a READ would have to fail while a write waits for its page
 		s.kernel.WillBlock(ctx.Number)
 		s.awaitLastWrite(ctx, node)
-		s.awaitCertain(ctx, node)
+		s.file(node).awaitCertain(ctx)
 	}
 	if !needsLease || s.leases.CacheTTL() > 0 {
 		return s.fitPages(ctx, attr)

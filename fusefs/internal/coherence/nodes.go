@@ -69,7 +69,7 @@ type nodeState struct {
 
 	cachedEntry bool   // a reply that may create the inode had cacheable attributes
 	unapplied   *reply // to be applied before the next notification; may be nil
-	certain     *reply // see reportCertain; may be nil
+	certain     *reply // see certain.go; may be nil
 
 	// The attributes reported last.
 	change     uint64 // the highest
@@ -237,11 +237,6 @@ func (t *nodeTable) changedBy(thread uint32, id uint64) (inFlight bool) {
 		n.recipient, n.changedAt, t.bumps = 0, t.clock.Add(1), t.bumps+1
 	})
 	return inFlight
-}
-
-// notified records that the kernel may ignore the attributes in replies to earlier requests.
-func (t *nodeTable) notified(id uint64) {
-	t.with(id, t.cancelReplies)
 }
 
 // mayDropPages tells whether applying attributes may make the kernel drop pages, and so sleep.

@@ -23,7 +23,7 @@ import (
 //     found the inode (attr_version in fuse_change_attributes). One that did not find it is
 //     repeated while the lookup count says that the inode is still to come.
 //   - Attributes of SETATTR and LINK are applied unconditionally, so they are not cacheable, and other
-//     changes of the size wait for them (reportCertain).
+//     changes of the size wait for them (certain.go).
 //   - Entries, and the attributes of a created inode, are applied unconditionally too. They are
 //     cacheable only if the calling thread is visible, and a recall waits until it has moved on:
 //     its next request shows that or, if it sends none, its scheduler state does.
@@ -172,26 +172,7 @@ func (s *Tracker) awaitUnapplied(ctx context.Context, node uint64) {
 	var r *reply
 	s.nodes.with(node, func(n *nodeState) { r = n.unapplied })
 	s.awaitReply(ctx, r)
-	s.awaitCertain(ctx, node)
-}
-
-// awaitCertain waits for the reply to a node's last SETATTR or LINK; see reportCertain. A hidden caller that
-// is slow to unlock the inode may be asleep for a page, and has then set the size.
-func (s *Tracker) awaitCertain(ctx context.Context, node uint64) {
-	var r *reply
-	s.nodes.with(node, func(n *nodeState) { r = n.certain })
-	if s.awaitReply(ctx, r); r == nil || s.threads.Visible(r.thread) {
-		return
-	}
-	s.poll(ctx, func() (over bool) {
-		over = true
-		s.nodes.with(node, func(n *nodeState) {
-			over = n.pages == nil || !slices.ContainsFunc(n.pages.users, func(u *user) bool {
-				return u.request == r.request && !u.done.Load() && !u.slow.Load()
-			})
-		})
-		return over
-	})
+	s.file(node).awaitCertain(ctx)
 }
 
 // invalidateAttrs invalidates a node's attributes, including those of replies in flight.

@@ -137,7 +137,7 @@ func (s *Tracker) reachedEnd(ctx *Request, r *pageRequest, end uint64) error {
 	p, lowers, below, beyond := r.pages, false, false, false
 	if s.nodes.with(r.node, func(n *nodeState) { lowers = end < n.likelySize && n.certain != nil }); lowers {
 		s.kernel.WillBlock(ctx.Number)
-		s.awaitCertain(ctx, r.node)
+		s.file(r.node).awaitCertain(ctx)
 	}
 	s.nodes.with(r.node, func(n *nodeState) {
 		if g := p.growth; g != nil && r.admittedAt > g.since { // this READ knows better
@@ -190,7 +190,7 @@ func (s *Tracker) reachedEnd(ctx *Request, r *pageRequest, end uint64) error {
 	})
 	if sent != nil {
 		s.awaitLastWrite(ctx, r.node)
-		s.awaitCertain(ctx, r.node)
+		s.file(r.node).awaitCertain(ctx)
 		s.settlePages(ctx, r, sent)
 	} else if !refused {
 		return nil

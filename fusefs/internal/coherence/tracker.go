@@ -208,7 +208,7 @@ type Request struct {
 	node            uint64
 	began           uint64 // nodeTable.clock
 	locked          bool   // its caller holds the file's inode lock
-	certain         bool   // and applies the reply even after a notification; see reportCertain
+	certain         bool   // and applies the reply even after a notification; see certain.go
 	leased          bool   // a recall waits for its attributes
 	leasedAt        uint64 // the clock when those were asked for
 	sizeOnly        bool   // no program sees its attributes; see QuerySize

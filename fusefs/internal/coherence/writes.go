@@ -190,9 +190,13 @@ func (s *Tracker) endWrite(ctx *Request, h *Handle, r *pageRequest, err error) e
 	}
 	if err != nil { // its reply cancels short counts too, but the handler may first try again
 		s.withdrawWrite(ctx, w.node)
+		shared := !s.leases.Private(s.Inode(w.node))
 		s.nodes.with(w.node, func(n *nodeState) {
-			if w.adds.end > 0 { // the kernel keeps its size
-				n.likelySize, n.written = min(n.likelySize, max(w.adds.start, n.size)), 0
+			if w.adds.end == 0 {
+				return
+			}
+			n.likelySize, n.written = min(n.likelySize, max(w.adds.start, n.size)), 0 // the kernel keeps its size
+			if shared {                                                               // otherwise an append there replaces only this write's data
 				n.noteSize(n.likelySize)
 			}
 		})
