@@ -39,7 +39,10 @@ func enter(t *testing.T, c *cluster.Cluster) *system {
 
 	ready := filepath.Join(c.Dir, "namespace-ready")
 	holder := c.Command("/", "unshare", "-m", "--propagation", "private", "bash", "-ec",
-		`while read -r _ dir type _; do [ "$type" != fuse.distrifs ] || umount -i -l "$dir"; done </proc/mounts # of other tests, which wait for their end
+		`while LC_ALL=C read -r _ dir type _; do # of other tests, which wait for their end, and may remove the mount point meanwhile
+			printf -v dir %b "${dir//\\/\\0}"
+			[ "$type" != fuse.distrifs ] || umount -i -l -c "$dir" || ! [ -e "$dir" ]
+		done <<<"$(</proc/mounts)"
 		mount -t overlay overlay -o lowerdir="$0/sbin:$(realpath /sbin)" "$(realpath /sbin)"; echo $$ >"$1.new"; mv "$1.new" "$1"; exec sleep 100000`,
 		prefix, ready)
 	var pid string
