@@ -70,9 +70,27 @@ func TestQuestionsOnCalls(t *testing.T) {
 		}
 	}
 	threads := NewThreads(slog.Default())
-	for i, got := range []Answer{threads.InClose(0), threads.InChown(0), threads.InRename(0), threads.InRead(0, 1), threads.IsUmount(0), threads.Dying(0)} {
+	for i, got := range []Answer{threads.InClose(0), threads.InChown(0), threads.InRename(0), threads.OpensHandle(0), threads.CopiesNoPage(0, true), threads.InRead(0, 1), threads.IsUmount(0), threads.Dying(0)} {
 		if got != Unknown {
 			t.Errorf("question %d about an outsider: %v", i, got)
+		}
+	}
+}
+
+func TestWhichSleepersCopyNoPage(t *testing.T) {
+	const rest = " 0x1 0x0 0x0 0x0 0x0 0x0 0xffd0 0x7f0c1e2f8a07\n"
+	for text, want := range map[string][2]Answer{ // of any thread, and of one that has not announced a read
+		"-1 0xffd0 0x4012ab\n":                     {Yes, Yes},
+		"-1 0x0 0x0\n":                             {Unknown, Unknown}, // a thread of the kernel
+		fmt.Sprint(unix.SYS_MSYNC, rest):           {Yes, Yes},
+		fmt.Sprint(unix.SYS_OPENAT, rest):          {Yes, Yes},
+		fmt.Sprint(unix.SYS_PREAD64, rest):         {No, Yes},
+		fmt.Sprint(unix.SYS_SENDFILE, rest):        {No, No},
+		fmt.Sprint(unix.SYS_COPY_FILE_RANGE, rest): {No, No},
+		"running\n": {Unknown, Unknown},
+	} {
+		if got := [2]Answer{copiesNoPage([]byte(text), false), copiesNoPage([]byte(text), true)}; got != want {
+			t.Errorf("%q: %v, want %v", text, got, want)
 		}
 	}
 }

@@ -28,8 +28,12 @@
 //   - [Threads.InRename]. With Unknown, a lookup that races with another mount's rename gets a decoy.
 //     FAULT: a call that does not retry, such as connect(2), then misses the file. A wrong No would
 //     let a rename succeed on two mounts.
+//   - [Threads.OpensHandle]. With Unknown, a file that overlayfs has copied up can give ESTALE. A wrong No
+//     fails the open with ESTALE.
 //   - [Threads.InRead]. Asked only if the kernel may ignore a short read. Unknown is taken for a page
 //     fault, which an error would turn into SIGBUS. That matters only where OpenFile does not help.
+//   - [Threads.CopiesNoPage]. With Unknown, a buffered write may fail with EINTR beside a page fault. A wrong Yes
+//     would let a read end in zeros.
 //   - [Threads.InSplice]. Unknown is taken for a page fault. FAULT: the splice can then read zeros beside a resize.
 //   - [Threads.WriteFlags]. Asked only if RWF_APPEND or RWF_NOAPPEND would move a write. With unknown
 //     flags, a write that may be an append and would overwrite data fails once.

@@ -81,6 +81,10 @@ var readCalls = []int{
 	unix.SYS_READ, unix.SYS_PREAD64, unix.SYS_READV, unix.SYS_PREADV, unix.SYS_PREADV2, unix.SYS_SENDFILE, unix.SYS_SPLICE,
 }
 
+// droppingCalls only drop pages or write them back. No call of a 32-bit program that reads an open file has
+// one of these numbers.
+var droppingCalls = []int{unix.SYS_OPENAT, unix.SYS_FSTAT, unix.SYS_STATX, unix.SYS_MSYNC, unix.SYS_MUNMAP}
+
 // queryCalls read a file or its attributes, and have a descriptor as their first argument.
 var queryCalls = append([]int{
 	unix.SYS_READ, unix.SYS_PREAD64, unix.SYS_READV, unix.SYS_PREADV, unix.SYS_PREADV2, unix.SYS_STATX,
@@ -91,6 +95,9 @@ var chownCalls = append([]int{unix.SYS_FCHOWN, unix.SYS_FCHOWNAT}, legacyChownCa
 
 // renameCalls rename. No call of a 32-bit program that keeps a directory has one of these numbers.
 var renameCalls = append([]int{unix.SYS_RENAMEAT2}, legacyRenameCalls...)
+
+// handleCalls may open a file handle.
+var handleCalls = []int{unix.SYS_OPEN_BY_HANDLE_AT, unix.SYS_IO_URING_ENTER}
 
 // restartableLookups start again after any ESTALE (retry_estale).
 var restartableLookups = append([]int{
@@ -171,6 +178,15 @@ func isOneOf(text []byte, calls ...int) Answer {
 	return answer(ok && isWide(text), false)
 }
 
+// copiesNoPage says Yes for a page fault outside a system call too. The kernel then shows -1 and two pointers.
+func copiesNoPage(text []byte, unannounced bool) Answer {
+	faults := bytes.HasPrefix(text, []byte("-1 ")) && !bytes.HasSuffix(text, []byte(" 0x0\n"))
+	if faults || unannounced && isOneOf(text, queryCalls...) == Yes {
+		return Yes
+	}
+	return isOneOf(text, droppingCalls...)
+}
+
 func descriptorOf(text []byte) (fd int, known bool) {
 	fields := bytes.Fields(text)
 	if len(fields) < 2 || isOneOf(text, queryCalls...) != Yes {
@@ -194,13 +210,13 @@ func isPathCall(text []byte) Answer {
 	return answer(ok && (listed || isWide(text)), listed || slices.Contains(widePathCalls, number))
 }
 
-// isRename never says No on an architecture whose 32-bit calls are not listed.
-func isRename(text []byte) Answer {
+// isOneOfAnyABI also says No for a narrow call, unless the architecture's 32-bit calls are not listed.
+func isOneOfAnyABI(text []byte, calls, compat []int) Answer {
 	const x32Bit = 1 << 30 // that ABI adds it to the numbers of amd64
-	if isOneOf(text, renameCalls...) == Yes {
+	if isOneOf(text, calls...) == Yes {
 		return Yes
 	}
 	number, ok := programsCall(text)
-	mayRename := slices.Contains(renameCalls, number&^x32Bit) || slices.Contains(compatRenameCalls, number)
-	return answer(ok && len(compatRenameCalls) > 0 && !mayRename, false)
+	may := slices.Contains(calls, number&^x32Bit) || slices.Contains(compat, number)
+	return answer(ok && len(compat) > 0 && !may, false)
 }

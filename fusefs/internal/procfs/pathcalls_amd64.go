@@ -25,3 +25,6 @@ var legacyRenameCalls = []int{unix.SYS_RENAME, unix.SYS_RENAMEAT}
 
 // compatRenameCalls are rename, renameat and renameat2 on i386.
 var compatRenameCalls = []int{38, 302, 353}
+
+// compatHandleCalls is open_by_handle_at on i386.
+var compatHandleCalls = []int{342}

@@ -14,3 +14,6 @@ var legacyRenameCalls = []int{unix.SYS_RENAMEAT}
 
 // compatRenameCalls are rename, renameat and renameat2 on 32-bit ARM.
 var compatRenameCalls = []int{38, 329, 382}
+
+// compatHandleCalls is open_by_handle_at on 32-bit ARM.
+var compatHandleCalls = []int{371}

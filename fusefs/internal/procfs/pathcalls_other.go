@@ -4,4 +4,4 @@ package procfs
 
 var legacyPathCalls, legacyLookups, legacyCreations, legacyQueryCalls []int
 
-var widePathCalls, legacyChownCalls, legacyRenameCalls, compatRenameCalls []int
+var widePathCalls, legacyChownCalls, legacyRenameCalls, compatRenameCalls, compatHandleCalls []int

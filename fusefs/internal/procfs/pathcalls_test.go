@@ -52,7 +52,7 @@ func TestACallInDoubtMayRename(t *testing.T) {
 		calls[fmt.Sprint(number, rest)] = answer(slices.Contains(renameCalls, number), true)
 	}
 	for text, want := range calls {
-		if got := isRename([]byte(text)); got != want {
+		if got := isOneOfAnyABI([]byte(text), renameCalls, compatRenameCalls); got != want {
 			t.Errorf("%q: %v", text, got)
 		}
 	}

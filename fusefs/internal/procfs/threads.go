@@ -82,7 +82,14 @@ func (t Threads) InChown(thread uint32) Answer {
 }
 
 // InRename tells whether a thread is in rename(2) or a call like it.
-func (t Threads) InRename(thread uint32) Answer { return isRename(t.calls.awaitCall(thread)) }
+func (t Threads) InRename(thread uint32) Answer {
+	return isOneOfAnyABI(t.calls.awaitCall(thread), renameCalls, compatRenameCalls)
+}
+
+// OpensHandle tells whether a thread is in open_by_handle_at(2). That is Unknown for the kernel's own threads.
+func (t Threads) OpensHandle(thread uint32) Answer {
+	return isOneOfAnyABI(t.calls.awaitCall(thread), handleCalls, compatHandleCalls)
+}
 
 // InRead tells whether a thread that reads a file is in read(2) or a call like it, as opposed to a page
 // fault. inode is the low half of the file's inode number.
@@ -91,6 +98,13 @@ func (t Threads) InRead(thread, inode uint32) Answer {
 		return answer(cannotFault(thread, inode), true)
 	}
 	return isOneOf(t.calls.awaitCall(thread), readCalls...)
+}
+
+// CopiesNoPage tells whether a thread that sleeps for a page does so for another purpose than to copy it.
+// If unannounced is set, read(2) does not count, because it asks for uncacheable attributes first.
+func (t Threads) CopiesNoPage(thread uint32, unannounced bool) Answer {
+	text, _ := t.calls.blockedIn(thread, make([]byte, 256))
+	return copiesNoPage(text, unannounced)
 }
 
 // InSplice tells whether a thread is in sendfile(2) or splice(2).
