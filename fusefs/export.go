@@ -5,6 +5,7 @@ import (
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/fusefs/internal/backend"
+	"github.com/distrifs/distrifs/fusefs/internal/procfs"
 	"github.com/distrifs/distrifs/proto"
 )
 
@@ -14,10 +15,17 @@ import (
 // outlives the mount and the servers. The kernel requires CAP_DAC_READ_SEARCH to open one.
 
 // openHandle returns the inode of a handle. As on a local filesystem, an unlinked one is stale.
-func (s *fileSystem) openHandle(ctx context.Context, ino proto.InodeID) (client.Attr, error) {
+//
+// So is a file that overlayfs seeks as the origin of a copy, which it can do without. It would keep a dentry
+// that has no name, and that the kernel therefore never revalidates (fuse_dentry_revalidate).
+func (s *fileSystem) openHandle(ctx *call, ino proto.InodeID) (client.Attr, error) {
 	attr, err := s.backend.GetAttr(ctx, ino)
-	if err == nil && attr.Nlink == 0 {
+	switch {
+	case err != nil:
+	case attr.Nlink == 0:
 		err = backend.Stale("open by handle", ino, "the file was removed")
+	case !attr.IsDir() && s.threads.OpensHandle(ctx.Thread()) == procfs.No:
+		err = backend.Stale("open by handle", ino, "a stacked filesystem cannot use the dentry")
 	}
 	return attr, err
 }

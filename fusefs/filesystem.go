@@ -93,6 +93,7 @@ type threads interface {
 	InPathCall(thread uint32) procfs.Answer
 	InClose(thread uint32) procfs.Answer
 	InChown(thread uint32) procfs.Answer
+	OpensHandle(thread uint32) procfs.Answer
 	InFtruncate(thread uint32) procfs.Answer
 	WriteFlags(thread uint32) (flags uint64, known bool)
 	Descriptor(thread uint32) (fd int, known bool)

@@ -25,6 +25,18 @@ func TestGenericOptions(t *testing.T) {
 		umount $dir`)
 }
 
+// Overlayfs finds the origin of a copy by its file handle, once the kernel has forgotten the name.
+func TestOverlayOutlastsTheKernelsCaches(t *testing.T) {
+	t.Parallel()
+	s := enter(t, cluster.Start(t, cluster.Options{Chunkservers: 1, Memory: true}))
+	s.run(`mount -t distrifs $master $dir; cd $work; mkdir merged $dir/{lower,upper,work}; echo one >$dir/lower/f
+		overlay() { mount -t overlay overlay -o lowerdir=$dir/lower,upperdir=$dir/upper,workdir=$dir/work merged; }
+		overlay; echo two >>merged/f; umount merged $dir
+		mount -t distrifs $master $dir; overlay
+		for again in 1 2 3; do test "$(xargs <merged/f)" = 'one two'; done
+		umount merged $dir`)
+}
+
 func TestOverlayUpperLayer(t *testing.T) {
 	t.Parallel()
 	s := enter(t, cluster.Start(t, cluster.Options{Chunkservers: 1, Memory: true}))
