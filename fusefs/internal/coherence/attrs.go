@@ -44,6 +44,24 @@ func (s *Tracker) ReplySetAttr(ctx *Request, attr *client.Attr, truncated bool) 
 	return s.leases.CacheTTL()
 }
 
+// ReplyTouch is ReplySetAttr for the helper's SETATTR, which readers wait for (turns.go), or which brings a
+// withheld mtime (mtime.go). It returns false if the reply must be an error: the kernel would keep its pages,
+// although not only this mount's WRITEs may have changed the file.
+func (s *Tracker) ReplyTouch(ctx *Request, attr *client.Attr) (ttl time.Duration, ok bool) {
+	node := s.Node(attr.Inode)
+	s.nodes.with(node, func(n *nodeState) {
+		ok = n.pages != nil && (n.pages.turns.taken || n.pages.mtime.sameLease(attr) && attr.Size == n.maxSize)
+	})
+	if ok {
+		ttl = s.ReplySetAttr(ctx, attr, false)
+		s.nodes.with(node, func(n *nodeState) {
+			n.noSec, n.pages.turns.writing = false, false
+			n.pages.turns.entitle(true)
+		})
+	}
+	return ttl, ok
+}
+
 // Changed precedes the reply to a request that changed nodes with their locks held.
 func (s *Tracker) Changed(ctx *Request, nodes ...uint64) {
 	for _, node := range nodes {

@@ -81,7 +81,8 @@ func (t *nodeTable) noteUser(ctx *Request, id uint64, attr *client.Attr) (cutter
 	}
 	p := t.pagesOf(id)
 	_, revealsTail := p.tailBelow(attr.Size)
-	besideWrite := p.wroteAt > ctx.began || p.buffersWrite()
+	needsSize := ctx.sizeOnly || ctx.refreshes || ctx.Returned != nil
+	besideWrite := p.wroteAt > ctx.began || p.buffersWrite() || n.keepsReadersOut() && attr.Size < n.likelySize && !needsSize
 	overtakes := attr.Size < n.likelySize && n.certain != nil && !n.certain.applied.Load()
 	if cancel = n.isOpen() && n.truncations == 0 && !ctx.certain && (revealsTail || overtakes || n.access == accessOf(attr) && (besideWrite || attr.Change < n.change)); cancel {
 		if ctx.Thread != 0 {
@@ -112,6 +113,7 @@ func (p *pageState) buffersWrite() bool {
 func (s *Tracker) BeforeBufferedWrite(ctx *Request, node uint64) {
 	var pending *cut
 	cutting := false
+	defer s.file(node).awaitWritersTurn(ctx)()
 	s.poll(ctx, func() (announced bool) {
 		announced = true
 		s.nodes.with(node, func(n *nodeState) {

@@ -37,6 +37,7 @@ func (s *Tracker) preparePages(ctx *Request, attr *client.Attr) {
 func (s *Tracker) fitSize(ctx *Request, attr *client.Attr) error {
 	node, needsLease, shrinks := s.Node(attr.Inode), false, false
 	s.file(node).confirmWrites(ctx, attr)
+	s.file(node).decideTurns(attr.Size)
 	s.poll(ctx, func() (ready bool) { // see clearForWrite
 		ready = true
 		s.nodes.with(node, func(n *nodeState) {
@@ -212,7 +213,7 @@ func (s *Tracker) fitPages(ctx *Request, attr *client.Attr) (err error) {
 // mayWriteUnannounced reports whether a buffered write may be in progress that has sent no request yet. An
 // append has its offset even before it announces itself.
 func (n *nodeState) mayWriteUnannounced() bool {
-	return n.pages.buffering > 0 && (n.noSec || n.inherited || n.pages.appending > 0)
+	return n.pages.buffering > 0 && (n.noSec || n.pages.appending > 0)
 }
 
 // mayZero reports whether a write-back may zero the rest of the page that the kernel's size ends in. Kernels
@@ -458,7 +459,7 @@ func (s *Tracker) AwaitCuts(ctx *Request, id, size uint64) error {
 	if _, reveals := s.nodes.tailBelow(id, size); !reveals {
 		return nil
 	}
-	return s.file(id).awaitUsers(ctx, false, s.file(id).failUnlessReading())
+	return s.file(id).awaitUsers(ctx, false, s.file(id).failIfStuck())
 }
 
 // BeginTruncate is called for a request that sets the size, and end before its reply. It keeps

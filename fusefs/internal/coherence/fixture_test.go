@@ -144,10 +144,13 @@ func (f *fixture) Using(_ uint32, among ...uint32) []uint32 {
 
 func (*fixture) Cached(uint32, proto.InodeID) (uint64, bool) { return 0, false }
 func (*fixture) Buffers(uint32) int                          { return 1 }
+func (*fixture) CopiesNoPage(uint32, bool) procfs.Answer     { return procfs.No }
+func (*fixture) Reads(uint32) procfs.Answer                  { return procfs.Unknown }
 func (*fixture) InSplice(uint32) procfs.Answer               { return procfs.No }
 func (*fixture) LookUp(context.Context, proto.InodeID, bool) (uint64, error) {
 	return 0, errors.ErrUnsupported
 }
+func (*fixture) Touch(uint32, proto.InodeID) <-chan struct{}   { return nil }
 func (*fixture) Refresh(uint32, proto.InodeID) <-chan struct{} { return nil }
 
 func (*fixture) Visible(uint32) bool                      { return true }

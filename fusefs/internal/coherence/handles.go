@@ -141,7 +141,7 @@ func (t *nodeTable) countHandle(h *Handle, delta int) {
 	h.failures = p.failures
 	if p.handles = max(0, p.handles+delta); p.handles == 0 {
 		delete(t.unowned, h.node)
-		p.readShared = false
+		p.readShared, p.turns = false, turns{writers: p.turns.writers}
 	}
 	if h.flags&unix.O_ACCMODE == unix.O_RDWR {
 		p.mappable = max(0, p.mappable+delta)

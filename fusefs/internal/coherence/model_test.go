@@ -17,6 +17,7 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 
+	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/fusefs/internal/backend"
 	"github.com/distrifs/distrifs/internal/invariant/invarianttest"
 	"github.com/distrifs/distrifs/internal/testsize"
@@ -195,7 +196,7 @@ func (m *model) run() {
 			m.start(unix.O_RDWR, m.storeToHeader)
 		}
 		if m.links {
-			m.loop(m.newProgram(), func(t *thread, random *rand.Rand) { m.changeUnderLock(t, random.IntN(2) == 0) })
+			m.loop(m.newProgram(), m.linkOrSetTimes)
 		}
 		if m.follows {
 			m.start(unix.O_RDONLY, m.followHeader)
@@ -309,6 +310,18 @@ func (m *model) stat(t *thread) {
 	}
 }
 
+func (m *model) linkOrSetTimes(t *thread, random *rand.Rand) {
+	links := random.IntN(2) == 0
+	m.changeUnderLock(t, links, func(r *Request, attr *client.Attr) bool {
+		if links {
+			m.tracker.ReplyEntry(r, FromLink, backend.Entry{}, attr)
+		} else {
+			m.tracker.ReplySetAttr(r, attr, false)
+		}
+		return true
+	})
+}
+
 func (m *model) readTheEnd(t *thread, h *Handle, random *rand.Rand) {
 	first, truncated := m.completed, m.truncated
 	if random.IntN(12) == 0 {
@@ -321,7 +334,7 @@ func (m *model) readTheEnd(t *thread, h *Handle, random *rand.Rand) {
 	off := uint64(max(headerSize, len(m.file.data())-random.IntN(300)))
 	const size = 600
 	got, err := m.read(t, h, off, size)
-	if err != nil && !m.mayFail() {
+	if err != nil && !m.mayFail(false) {
 		m.fail("read at %d: %v", off, err)
 	}
 	candidates := append(slices.Clone(m.file.history[first:]), m.localChange)
@@ -346,11 +359,18 @@ func (m *model) readTheEnd(t *thread, h *Handle, random *rand.Rand) {
 
 // mayFail reports whether a READ that finds another client's truncation may fail in place of showing
 // zeros. That takes a handle from before the file was shared or left whole pages, and a lost lease or a
-// local write that may raise the size: a buffered one, or an append that waits for a mapping's page.
-func (m *model) mayFail() bool {
-	cached := !m.shared || m.leftWholePages || m.oldKernel || m.splicers > 0
-	raises := m.localWrites && (m.oldKernel || m.wholePages > 0 || m.appends && m.mapping)
+// local write that may raise the size: a buffered one, or an append that waits for a mapping's page. Turns keep
+// writes from read(2), unless an append's size lingers or a denied lease lets an outdated size in.
+func (m *model) mayFail(faults bool) bool {
+	cached, lingers := !m.shared || m.leftWholePages || m.oldKernel || m.splicers > 0, m.appends && m.mapping
+	raises := m.localWrites && (m.oldKernel || m.wholePages > 0 || lingers) && (faults || lingers || m.denials)
 	return m.truncations && cached && !m.hidden && (m.lostLeases || raises)
+}
+
+// mayInterruptChange reports whether a buffered write or a truncation may fail. A thread that applies
+// another client's truncation can sleep for a mapping's page, which waits for that change.
+func (m *model) mayInterruptChange(err error) bool {
+	return m.mapping && m.truncations && (proto.KindOf(err) == proto.Interrupted || err == errHeld)
 }
 
 // followHeader checks that a size which a READ has raised shows no padding.
@@ -383,7 +403,7 @@ func (m *model) storeToHeader(t *thread, h *Handle, random *rand.Rand) {
 		if m.header[slot] = value; random.IntN(4) == 0 {
 			m.sync(t, h, 0, headerSize)
 		}
-	} else if !m.mayFail() {
+	} else if !m.mayFail(true) {
 		m.fail("page fault: %v", err)
 	}
 }
@@ -410,7 +430,7 @@ func (m *model) modify(t *thread, h *Handle, random *rand.Rand) {
 		switch {
 		case local && truncate:
 			m.truncated++
-			if err := m.truncate(t, shorter); err != nil && proto.KindOf(err) != proto.Interrupted {
+			if err := m.truncate(t, shorter); err != nil && !m.mayInterruptChange(err) {
 				m.fail("truncate: %v", err)
 			}
 			m.truncated++
@@ -448,11 +468,11 @@ func (m *model) writeHere(t *thread, h *Handle, off uint64, data []byte) {
 		if done += n; err == nil {
 			continue
 		}
-		if err == errHeld && m.appends { // the data is written
-			return
-		}
-		if interrupts++; proto.KindOf(err) != proto.Interrupted || h.bypasses || m.wholePages > 0 && !m.leftWholePages || interrupts > 20 {
+		if interrupts++; !m.mayInterruptChange(err) || h.bypasses || m.wholePages > 0 && !m.leftWholePages || interrupts > 20 {
 			m.fail("write at %d: %v", off, err)
+		}
+		if err == errHeld { // the data is written
+			return
 		}
 		t.activity = asleep
 		m.unlocked(func() { time.Sleep(time.Millisecond) })

@@ -7,6 +7,7 @@ import (
 	"runtime"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
@@ -36,6 +37,7 @@ type modelKernel struct {
 	started  uint32
 
 	helping, hidesCallers bool // see LookUp
+	refreshing, touching  atomic.Bool
 
 	size              uint64
 	version           uint64 // attr_version
@@ -70,6 +72,7 @@ type thread struct {
 	activity    procfs.Activity
 	outsideRead bool
 	splices     bool // in place of read
+	maps        bool // it uses only a mapping
 }
 
 func (k *modelKernel) newThread() *thread {
@@ -389,7 +392,7 @@ func (k *modelKernel) getPage(t *thread, h *Handle, off uint64) (*page, error) {
 // read is fuse_file_read_iter or filemap_splice_read. After some bytes, it would return their count in
 // place of the error.
 func (k *modelKernel) read(t *thread, h *Handle, off uint64, size int) (data []byte, err error) {
-	if h.bypasses && !t.splices {
+	if t.maps = false; h.bypasses && !t.splices {
 		in, n := readIn(modelNode, off, uint32(size), 0), 0
 		in.ReadFlags, data = fuse.READ_LOCKOWNER, make([]byte, size)
 		k.call(t, func(r *Request) { n, _ = k.tracker.Read(r, h, in, data) })
@@ -558,27 +561,26 @@ func (k *modelKernel) truncate(t *thread, size uint64) (err error) {
 	return nil
 }
 
-// changeUnderLock is fuse_do_setattr without a size, or fuse_link.
-func (k *modelKernel) changeUnderLock(t *thread, links bool) {
+// changeUnderLock is fuse_do_setattr without a size, or fuse_link. reply returns false for an error.
+func (k *modelKernel) changeUnderLock(t *thread, links bool, reply func(*Request, *client.Attr) bool) {
 	defer k.lockInode(t)()
 	t.outsideRead = true
 	var attr client.Attr
+	ok := false
 	k.call(t, func(r *Request) {
 		k.tracker.HoldsLock(r, modelNode)
-		if attr, _ = k.file.GetAttr(r, modelNode); links {
-			k.tracker.ReplyEntry(r, FromLink, backend.Entry{}, &attr)
-		} else {
-			k.tracker.ReplySetAttr(r, &attr, false)
-		}
+		attr, _ = k.file.GetAttr(r, modelNode)
+		ok = reply(r, &attr)
 	})
-	k.trace(t, "SETATTR or LINK gives", attr.Size)
-	k.apply(t, attr, 0, links)
+	if k.trace(t, "SETATTR or LINK gives", attr.Size, ok); ok {
+		k.apply(t, attr, 0, links)
+	}
 	t.outsideRead = false
 }
 
 // fault is filemap_fault. It maps the page at an offset.
 func (k *modelKernel) fault(t *thread, h *Handle, off uint64) (*page, error) {
-	t.outsideRead = true
+	t.outsideRead, t.maps = true, true
 	defer func() { t.outsideRead = false }()
 	for {
 		p, err := k.getPage(t, h, pageStart(off))
@@ -672,15 +674,38 @@ func (k *modelKernel) InRead(id, _ uint32) (a procfs.Answer) {
 	return a
 }
 
+func (k *modelKernel) Reads(id uint32) procfs.Answer { return k.InRead(id, 0) }
+
 // Refresh is statx with AT_STATX_FORCE_SYNC.
 func (k *modelKernel) Refresh(uint32, proto.InodeID) <-chan struct{} {
+	return k.startHelper(&k.refreshing, func(t *thread) {
+		k.askForAttrs(t, nil, func(r *Request, attr *client.Attr) (time.Duration, bool) { return 0, k.tracker.ReplyRefresh(r, attr) })
+	})
+}
+
+// Touch is utimensat.
+func (k *modelKernel) Touch(uint32, proto.InodeID) <-chan struct{} {
+	return k.startHelper(&k.touching, func(t *thread) {
+		k.changeUnderLock(t, false, func(r *Request, attr *client.Attr) bool {
+			_, ok := k.tracker.ReplyTouch(r, attr)
+			return ok
+		})
+	})
+}
+
+// startHelper returns nil if the helper has a job.
+func (k *modelKernel) startHelper(busy *atomic.Bool, job func(*thread)) <-chan struct{} {
+	if !busy.CompareAndSwap(false, true) {
+		return nil
+	}
 	done := make(chan struct{})
 	go k.locked(func() {
 		defer close(done)
+		defer busy.Store(false)
 		t := k.newProgram(false)
 		t.outsideRead = true
 		k.preempt(t)
-		k.askForAttrs(t, nil, func(r *Request, attr *client.Attr) (time.Duration, bool) { return 0, k.tracker.ReplyRefresh(r, attr) })
+		job(t)
 		t.activity = asleep
 	})
 	return done
@@ -702,6 +727,15 @@ func (k *modelKernel) LookUp(context.Context, proto.InodeID, bool) (size uint64,
 		size, k.helping, t.activity = k.size, false, asleep
 	})
 	return size, nil
+}
+
+func (k *modelKernel) CopiesNoPage(id uint32, unannounced bool) (a procfs.Answer) {
+	k.locked(func() {
+		if t := k.threads[id]; t != nil {
+			a = either(t.maps || unannounced && !t.outsideRead && !t.splices, procfs.Yes, procfs.No)
+		}
+	})
+	return a
 }
 
 func (k *modelKernel) InSplice(id uint32) (a procfs.Answer) {

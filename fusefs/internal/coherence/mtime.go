@@ -102,15 +102,6 @@ func (s *Tracker) MtimeDue(node uint64) (due bool) {
 	return due
 }
 
-// OwnsMtime reports whether the kernel may take attributes and keep its pages: only this mount's WRITEs
-// have changed the file.
-func (s *Tracker) OwnsMtime(attr *client.Attr) (owns bool) {
-	s.nodes.with(s.Node(attr.Inode), func(n *nodeState) {
-		owns = n.pages != nil && n.pages.mtime.sameLease(attr) && attr.Size == n.maxSize
-	})
-	return owns
-}
-
 // setKeepingPages is set for the reply to a SETATTR.
 func (m *kernelMtime) setKeepingPages(attr *client.Attr) {
 	refill := m.refill

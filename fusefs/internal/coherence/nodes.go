@@ -225,7 +225,7 @@ func (t *nodeTable) report(ctx *Request, id uint64, attr *client.Attr) (cacheabl
 	if id == t.attempt.node && ctx.node == id && ctx.Thread == t.attempt.thread {
 		t.attempt.used = true
 	}
-	withheld := n.pages != nil && n.pages.withholdAttrs() ||
+	withheld := n.pages != nil && (n.pages.withholdAttrs() || n.keepsReadersOut()) ||
 		len(t.aliases[attr.Inode]) > 0 || id == t.attempt.node && !t.attempt.used && t.attempt.dentry.unsure
 	return !withheld && n.changedAt <= ctx.began && (n.dir == nil || !n.dir.isFenced()), cutter, cancel
 }

@@ -37,7 +37,8 @@ type pageState struct {
 	announced  bool             // all readers are among the users
 	announcing int              // for so many more replies
 	silent     map[*Handle]bool // cached ones that have announced no read(2)
-	spliced    bool             // some never announce themselves
+	turns      turns
+	spliced    bool // some never announce themselves
 	tails      []tail
 	extending  int    // WRITEs that are clearing tails
 	wroteAt    uint64 // the clock at the last WRITE
@@ -217,6 +218,9 @@ func (t *nodeTable) admit(ctx context.Context, r *pageRequest) error {
 // Read serves a READ. At the end of the file it may return io.EOF with the bytes before it.
 func (s *Tracker) Read(ctx *Request, h *Handle, in *fuse.ReadIn, buf []byte) (int, error) {
 	if in.ReadFlags&fuse.READ_LOCKOWNER != 0 { // only direct reads name a lock owner
+		if !h.bypasses { // the call goes on in the page cache if this ends below the kernel's size
+			s.nodes.with(in.NodeId, func(n *nodeState) { n.pages.addReader(ctx) })
+		}
 		s.AwaitDeferred(ctx, in.NodeId)
 		return h.file.ReadAtContext(ctx.Context, buf, int64(in.Offset))
 	}

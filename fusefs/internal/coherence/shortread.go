@@ -172,7 +172,7 @@ func (s *Tracker) reachedEnd(ctx *Request, r *pageRequest, end uint64) error {
 		if size == unknownSize {
 			tooLarge = repeatable && end < n.likelySize
 		}
-		if refused = tooLarge && n.mayWriteUnannounced(); refused {
+		if refused = tooLarge && p.buffering > 0 && n.noSec; refused {
 			return
 		}
 		p.short = &shortRead{reply: &reply{thread: ctx.Thread, request: ctx.Number}, end: end}
@@ -260,7 +260,7 @@ func (f cachedFile) lowerSize(ctx *Request, r *pageRequest, end uint64) (size, s
 func (s *Tracker) ReplyRefresh(ctx *Request, attr *client.Attr) (lowers bool) {
 	node := s.Node(attr.Inode)
 	s.afterShortReads(node, nil, func(n *nodeState) { lowers = attr.Size < n.maxSize })
-	if ctx.leased = true; lowers { // by the READ
+	if ctx.leased, ctx.refreshes = true, true; lowers { // by the READ
 		s.report(ctx, node, attr)
 	}
 	return lowers

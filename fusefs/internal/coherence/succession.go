@@ -35,7 +35,7 @@ func (s *Tracker) Keep(store *succession.Store, from *succession.Handover) {
 	s.bases.Keep(store)
 	s.deferredPages, s.firstOrder = store.Deferred, store.FirstNumber()
 	for r, id := range t.records.All() {
-		n := &nodeState{record: r, inherited: true, oldPages: true, ownerMoved: true}
+		n := &nodeState{record: r, inherited: true, oldPages: true, ownerMoved: true, noSec: true}
 		t.addAlias(id)
 		if t.nodes[id] = n; from != nil {
 			n.lookups = t.records.Get(r, succession.NodeLookups)

@@ -128,22 +128,7 @@ func (s *Tracker) checkTail(ctx *Request, w *write) error {
 	if w.held {
 		s.file(w.node).searchUsers(false)
 	}
-	return s.file(w.node).awaitUsers(ctx, w.held, s.file(w.node).failUnlessReading())
-}
-
-// failUnlessReading is failOnPage once no READ is in progress that the thread may be sleeping for. A failed
-// write cancels the size that such a READ needs, so a program that repeats it would keep both from ending.
-// A READ may wait for the write, so the patience is limited.
-func (f cachedFile) failUnlessReading() func(bool) error {
-	began := f.now()
-	return func(bool) (err error) {
-		f.nodes.with(f.node, func(n *nodeState) {
-			if f.now().Sub(began) > retryPatience || !slices.ContainsFunc(n.pages.requests, func(r *pageRequest) bool { return r.write == nil && r.locksPages() }) {
-				err = errOnPage
-			}
-		})
-		return err
-	}
+	return s.file(w.node).awaitUsers(ctx, w.held, s.file(w.node).failIfStuck())
 }
 
 // clearForWrite precedes the reply to a WRITE, which raises the kernel's size to its end.

@@ -36,7 +36,9 @@ type Threads interface {
 	Activity(thread uint32) procfs.Activity
 	Notifier(thread uint32) procfs.Activity
 	InRead(thread, inode uint32) procfs.Answer
+	Reads(thread uint32) procfs.Answer
 	Buffers(thread uint32) int
+	CopiesNoPage(thread uint32, unannounced bool) procfs.Answer
 	InSplice(thread uint32) procfs.Answer
 	InRename(thread uint32) procfs.Answer
 	InRestartableLookup(thread uint32) procfs.Answer
@@ -50,6 +52,8 @@ type Sizes interface {
 	// Refresh starts a stat(2) that causes a GETATTR. It waits for the helper to start, and returns
 	// nil if that is busy.
 	Refresh(thread uint32, ino proto.InodeID) (done <-chan struct{})
+	// Touch is like Refresh, but causes a SETATTR.
+	Touch(thread uint32, ino proto.InodeID) (done <-chan struct{})
 	// LookUp causes a LOOKUP whose Request has Returned, and returns the size after that. It needs the root's
 	// lock, unless it is told that the caller has that.
 	LookUp(ctx context.Context, ino proto.InodeID, rootLocked bool) (size uint64, err error)
@@ -212,6 +216,7 @@ type Request struct {
 	leased          bool   // a recall waits for its attributes
 	leasedAt        uint64 // the clock when those were asked for
 	sizeOnly        bool   // no program sees its attributes; see QuerySize
+	refreshes       bool   // see ReplyRefresh
 	newName         bool   // a lookup that would have got a decoy in a rename; see samefile.go
 	lookup, oldSize bool   // see putModeFirst and reportCertain
 	needsLease      bool   // even if it has been denied one, or has given it up

@@ -41,12 +41,13 @@ func (s *Tracker) file(node uint64) cachedFile { return cachedFile{s, node} }
 
 // user is guarded by nodeTable.mu, apart from done and slow.
 type user struct {
-	thread     uint32
-	request    uint64 // its last, or 0
-	reading    bool   // that is a READ
-	cuts       bool   // that brings a new size
-	locked     bool   // it held the inode lock for that
-	done, slow atomic.Bool
+	thread      uint32
+	request     uint64 // its last, or 0
+	reading     bool   // that is a READ
+	cuts        bool   // that brings a new size
+	locked      bool   // it held the inode lock for that
+	unannounced bool   // a search found it while each read(2) announced itself
+	done, slow  atomic.Bool
 }
 
 // addUser records a reply with attributes. The thread has finished its earlier calls.
@@ -79,7 +80,7 @@ func (p *pageState) addReader(ctx *Request) {
 	known := false
 	for _, u := range p.users {
 		if u.thread == ctx.Thread && !u.done.Load() {
-			known, u.request, u.reading, u.cuts = true, ctx.Number, true, false
+			known, u.request, u.reading, u.cuts, u.unannounced = true, ctx.Number, true, false, false
 		}
 	}
 	if !known && p.extending == 0 {
@@ -108,34 +109,6 @@ func (f cachedFile) noteSplice(ctx *Request, h *Handle) {
 	})
 }
 
-// admitReader precedes the reply that lets a read(2) begin, and holds it back while the size changes. It
-// gives up its lease for that, because the change may wait for a recall.
-func (f cachedFile) admitReader(ctx *Request, size uint64) {
-	raising := false
-	f.poll(ctx, func() (admitted bool) {
-		admitted = true
-		f.nodes.with(f.node, func(n *nodeState) {
-			p := n.pages
-			if admitted = p.readers == 0 || p.extending == 0 && (p.growth == nil || !p.growth.quiet); admitted && p.readers > 0 && ctx.Thread != 0 {
-				p.addUser(ctx, false)
-			}
-			raising = p.lastWrite != nil && p.lastEnd > size
-		})
-		if !admitted {
-			f.kernel.WillBlock(ctx.Number)
-			if ctx.finish != nil {
-				ctx.finish()
-			}
-			ctx.finish, ctx.leased = nil, false
-		}
-		return admitted
-	})
-	if raising { // a READ would have to fail while the writer waits for its page
-		f.kernel.WillBlock(ctx.Number)
-		f.awaitLastWrite(ctx, f.node)
-	}
-}
-
 // withholdAttrs reports whether a reply must not be cacheable, so that each read(2) announces itself.
 func (p *pageState) withholdAttrs() bool {
 	if p.announcing == 0 || p.readers == 0 {
@@ -149,8 +122,10 @@ func (p *pageState) withholdAttrs() bool {
 // searchUsers adds the users that have sent no request. Unless always is set, it looks only for readers.
 func (f cachedFile) searchUsers(always bool) {
 	var openers []uint32
+	announced := false
 	f.nodes.with(f.node, func(*nodeState) {
 		p := f.nodes.pagesOf(f.node)
+		announced = p.announced
 		if always, p.announcing = always || p.readers > 0 && !p.announced, searchCost; !always {
 			for h := range p.silent {
 				openers = append(openers, h.opener)
@@ -166,7 +141,7 @@ func (f cachedFile) searchUsers(always bool) {
 	f.nodes.with(f.node, func(*nodeState) {
 		p := f.nodes.pagesOf(f.node)
 		for _, thread := range threads {
-			p.users = append(p.users, &user{thread: thread})
+			p.users = append(p.users, &user{thread: thread, unannounced: announced})
 		}
 		p.announced = (always || p.announced) && p.announcing > 0 && !p.spliced
 	})
@@ -217,12 +192,12 @@ func (f cachedFile) sample(ctx *Request, u *user, first *procfs.Activity) (done,
 	}
 	inFlight := request != 0 && f.kernel.InFlight(request)
 	if inFlight && !reading {
-		return false, false, cuts
+		return false, u.slow.Load(), cuts
 	}
 	now := f.threads.Activity(u.thread)
 	if now.Blocked() == procfs.Yes && now.WaitsForPage() != procfs.No || inFlight && now.Idle() == procfs.Yes {
 		*first = procfs.Activity{}
-		return false, true, cuts
+		return !cuts && f.threads.CopiesNoPage(u.thread, u.unannounced) == procfs.Yes, true, cuts
 	}
 	*first = cmp.Or(*first, now)
 	return now.ProgressedSince(*first) == procfs.Yes, false, cuts
@@ -233,6 +208,17 @@ func (f cachedFile) sample(ctx *Request, u *user, first *procfs.Activity) (done,
 func waitOnPage(bool) error { return nil }
 func skipOnPage(bool) error { return errSkip }
 func failOnPage(bool) error { return errOnPage }
+
+// failIfStuck first waits, because the page may be locked for a READ, which may have yet to arrive.
+func (f cachedFile) failIfStuck() func(bool) error {
+	began := f.now()
+	return func(bool) error {
+		if f.now().Sub(began) > retryPatience {
+			return errOnPage
+		}
+		return nil
+	}
+}
 
 // onlyCutters leaves readers: such a reader holds no page before the one that it waits for.
 func onlyCutters(onPage func(bool) error) func(bool) error {

@@ -196,7 +196,8 @@ func (s *Tracker) endWrite(ctx *Request, h *Handle, r *pageRequest, err error) e
 				return
 			}
 			n.likelySize, n.written = min(n.likelySize, max(w.adds.start, n.size)), 0 // the kernel keeps its size
-			if shared {                                                               // otherwise an append there replaces only this write's data
+
+			if shared { // otherwise an append there replaces only this write's data
 				n.noteSize(n.likelySize)
 			}
 		})

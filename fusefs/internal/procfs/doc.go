@@ -32,6 +32,8 @@
 //     fails the open with ESTALE.
 //   - [Threads.InRead]. Asked only if the kernel may ignore a short read. Unknown is taken for a page
 //     fault, which an error would turn into SIGBUS. That matters only where OpenFile does not help.
+//   - [Threads.Reads]. With Unknown, a read takes no turn with buffered writes, and either may fail with EINTR
+//     beside another mount's resize.
 //   - [Threads.CopiesNoPage]. With Unknown, a buffered write may fail with EINTR beside a page fault. A wrong Yes
 //     would let a read end in zeros.
 //   - [Threads.InSplice]. Unknown is taken for a page fault. FAULT: the splice can then read zeros beside a resize.

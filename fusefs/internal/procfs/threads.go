@@ -6,6 +6,7 @@ import (
 	"os"
 	"path"
 	"strconv"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -98,6 +99,12 @@ func (t Threads) InRead(thread, inode uint32) Answer {
 		return answer(cannotFault(thread, inode), true)
 	}
 	return isOneOf(t.calls.awaitCall(thread), readCalls...)
+}
+
+// Reads is InRead by the system call alone, so it never takes lseek for a read. It waits longer for a caller that
+// was preempted.
+func (t Threads) Reads(thread uint32) Answer {
+	return isOneOf(t.calls.awaitCallFor(thread, 250*time.Millisecond), readCalls...)
 }
 
 // CopiesNoPage tells whether a thread that sleeps for a page does so for another purpose than to copy it.

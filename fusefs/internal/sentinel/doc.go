@@ -6,9 +6,9 @@
 // is reported by failing the write-back of a second hidden file.
 //
 // Only system calls on the mount can do either, and the process that serves it must make none. It starts
-// its own program as a helper, which this package's init function takes over (helper.go). A second
-// helper makes the kernel send a SETATTR or GETATTR for an open file (touch.go), and a third a
-// LOOKUP for any file (lookup.go).
+// its own program as a helper, which this package's init function takes over (helper.go). Further
+// helpers make the kernel send a SETATTR or GETATTR for an open file (touch.go), or a LOOKUP for any
+// file (lookup.go).
 //
 // # Invariants
 //
@@ -21,5 +21,5 @@
 //   - The helper keeps the mount busy only while it works. It does so for a caller, for open files or for a
 //     failed sync, so an idle mount can always be unmounted.
 //
-// A helper's mu is held while it works, and none of its requests needs that. Neither is held with the other.
+// A helper's mu is held while it works, and none of its requests needs that. None is held with another.
 package sentinel

@@ -8,67 +8,66 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-const (
-	touchLinger   = 5 * time.Second       // starting the process costs as much as a thousand requests
-	touchPatience = 50 * time.Millisecond // the holder of the inode's lock may be waiting for the caller
-)
+const touchLinger = 5 * time.Second // starting the process costs as much as a thousand requests
 
-// Toucher has a helper of its own, because a touch may wait for a caller that waits for the sentinel. A nil
+// Toucher has a helper for each kind of job, because one may wait for a caller that waits for another. A nil
 // Toucher does nothing.
 type Toucher struct {
-	device string
-	helper helper
-	finder finder
+	device         string
+	setter, getter helper
+	finder         finder
 }
 
 // NewToucher takes the mount's device, such as "0:57".
 func NewToucher(device string) *Toucher {
-	return &Toucher{device: device, helper: helper{linger: touchLinger}, finder: finder{helper: helper{linger: touchLinger}}}
+	t := &Toucher{device: device}
+	t.setter.linger, t.getter.linger, t.finder.linger = touchLinger, touchLinger, touchLinger
+	return t
 }
 
-// Close waits for a touch in progress, which keeps the mount busy, and ends the helper until the next.
+// Close waits for the jobs in progress, which keep the mount busy, and ends the helpers until the next.
 func (t *Toucher) Close() {
 	if t != nil {
-		t.helper.close()
+		t.setter.close()
+		t.getter.close()
 		t.finder.close()
 	}
 }
 
 // Touch makes the kernel send a SETATTR for the file that a thread has open as fd, if its st_ino is number.
-// It waits briefly for that, and does nothing while another touch is in progress.
-func (t *Toucher) Touch(thread uint32, fd int, number uint64) {
-	if done := t.start(jobTouch, thread, fd, number); done != nil {
-		select {
-		case <-done:
-		case <-time.After(touchPatience):
-		}
-	}
-}
-
-// Stat is like Touch, but causes a GETATTR and waits only for the helper to start. It returns nil if the helper is at work.
-func (t *Toucher) Stat(thread uint32, fd int, number uint64) (done <-chan struct{}) {
-	return t.start(jobStat, thread, fd, number)
-}
-
-func (t *Toucher) start(kind string, thread uint32, fd int, number uint64) <-chan struct{} {
-	if t == nil || !t.helper.mu.TryLock() {
+// It waits only for the helper to start, and returns nil if that is at work.
+func (t *Toucher) Touch(thread uint32, fd int, number uint64) (done <-chan struct{}) {
+	if t == nil {
 		return nil
 	}
-	if kind == jobStat {
-		t.helper.warmUp()
+	return t.setter.begin(job{jobTouch, t.device, thread, fd, number})
+}
+
+// Stat is like Touch, but causes a GETATTR.
+func (t *Toucher) Stat(thread uint32, fd int, number uint64) (done <-chan struct{}) {
+	if t == nil {
+		return nil
 	}
+	return t.getter.begin(job{jobStat, t.device, thread, fd, number})
+}
+
+func (h *helper) begin(j job) <-chan struct{} {
+	if !h.mu.TryLock() {
+		return nil
+	}
+	h.warmUp()
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		defer t.helper.mu.Unlock()
-		_ = t.helper.run(job{kind, t.device, thread, fd, number}) // no caller relies on the effect
+		defer h.mu.Unlock()
+		_ = h.run(j) // no caller relies on the effect
 	}()
 	return done
 }
 
 // Touches reports whether a request comes from Touch or Stat. The mount must change nothing for it.
 func (t *Toucher) Touches(thread uint32) bool {
-	return t != nil && thread != 0 && thread == t.helper.pid.Load()
+	return t != nil && thread != 0 && (thread == t.setter.pid.Load() || thread == t.getter.pid.Load())
 }
 
 // touch asks only for the access time, so inotify shows it as a read.

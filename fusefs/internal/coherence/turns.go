@@ -1,0 +1,156 @@
+package coherence
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/distrifs/distrifs/fusefs/internal/procfs"
+	"github.com/distrifs/distrifs/internal/syncx"
+)
+
+// A buffered write changes pages before the mount hears of it. If another client has resized the file, it
+// and a read(2) can each keep the other from a right result, and one must fail (tails.go, shortread.go). So
+// in a shared file with a partial last page, they take turns:
+//
+//   - Without S_NOSEC, a write first asks for the file's capabilities. That request waits for the readers.
+//   - A read's GETATTR then waits for a helper's SETATTR, which takes the inode's lock and clears S_NOSEC.
+//
+// Turns only prevent errors. A reader that cannot get one goes ahead, and the other rules keep it right.
+
+const (
+	maxTouches   = 4 // for one read
+	turnPatience = 5 * time.Second
+)
+
+// turns is guarded by nodeTable.mu.
+type turns struct {
+	taken   bool
+	futile  bool              // the helper cannot touch the file
+	writing bool              // the readers have left
+	writers int               // wait for their turn
+	readers map[*Request]bool // likewise; true once it has come
+}
+
+// keepsReadersOut reports whether it is the writers' turn, or will be next.
+func (n *nodeState) keepsReadersOut() bool {
+	p := n.pages
+	return p.turns.taken && p.buffering > 0 && (n.noSec || p.turns.writers > 0)
+}
+
+// sizeIsSteady reports whether no change of the size holds back new readers.
+func (p *pageState) sizeIsSteady() bool {
+	return p.readers == 0 || p.extending == 0 && (p.growth == nil || !p.growth.quiet)
+}
+
+// decideTurns finds out whether a file's readers and writers take turns. Once its size has ended within a
+// page, they do while it is shared.
+func (f cachedFile) decideTurns(size uint64) (taken bool) {
+	var p *pageState
+	f.nodes.with(f.node, func(n *nodeState) {
+		if n.isOpen() && (n.pages.turns.taken || n.pages.buffering > 0 && (n.mayEndInPage() || size != pageStart(size))) {
+			p = n.pages
+		}
+	})
+	if p == nil {
+		return false
+	}
+	taken = f.leases.CacheTTL() == 0 && !f.leases.Private(f.Inode(f.node))
+	f.nodes.with(f.node, func(*nodeState) {
+		taken = taken && !p.turns.futile
+		p.turns.taken, p.turns.writing = taken, p.turns.writing && taken
+	})
+	return taken
+}
+
+// admitReader precedes the reply that lets a read(2) begin, and holds it back until its turn and while the size
+// changes. It gives up its lease for that, because both may wait for a recall.
+func (f cachedFile) admitReader(ctx *Request, size uint64) {
+	queues := f.decideTurns(size) && f.threads.Reads(ctx.Thread) == procfs.Yes // lseek has the lock
+	var touched <-chan struct{}
+	touches, began, raising := 0, f.now(), false
+	defer f.nodes.with(f.node, func(n *nodeState) { delete(n.pages.turns.readers, ctx) })
+	f.poll(ctx, func() (admitted bool) {
+		if syncx.IsClosed(touched) {
+			touched, touches = nil, touches+1
+		}
+		waits, writer := false, uint32(0)
+		admitted = true
+		f.nodes.with(f.node, func(n *nodeState) {
+			p := n.pages
+			waits = queues && !p.turns.readers[ctx] && n.keepsReadersOut()
+			if p.turns.readers[ctx] {
+				touches = 0
+			}
+			p.turns.futile = p.turns.futile || waits && touches == maxTouches
+			if waits, writer = waits && !p.turns.futile && f.now().Sub(began) < turnPatience, p.writer; waits {
+				p.turns.enqueue(ctx)
+			}
+			if admitted = !waits && p.sizeIsSteady(); admitted && p.readers > 0 && ctx.Thread != 0 {
+				p.addUser(ctx, false)
+				p.turns.writing = p.turns.writing && !queues
+			}
+			raising = p.lastWrite != nil && p.lastEnd > size
+		})
+		if !admitted {
+			f.kernel.WillBlock(ctx.Number)
+			if ctx.finish != nil {
+				ctx.finish()
+			}
+			ctx.finish, ctx.leased = nil, false
+		}
+		if waits && touched == nil { // the reader's descriptor may be on a read-only mount
+			touched = f.sizes.Touch([]uint32{ctx.Thread, writer}[touches%2], f.Inode(f.node))
+		}
+		return admitted
+	})
+	if raising { // a READ would have to fail while the writer waits for its page
+		f.kernel.WillBlock(ctx.Number)
+		f.awaitLastWrite(ctx, f.node)
+	}
+}
+
+func (t *turns) enqueue(reader *Request) {
+	if t.readers == nil {
+		t.readers = map[*Request]bool{}
+	}
+	t.readers[reader] = false
+}
+
+// entitle gives the waiting readers their turn, or takes it away.
+func (t *turns) entitle(entitled bool) {
+	for reader := range t.readers {
+		t.readers[reader] = entitled
+	}
+}
+
+// awaitWritersTurn waits for the readers whose turn it is. The caller sets noSec, and then calls end.
+func (f cachedFile) awaitWritersTurn(ctx *Request) (end func()) {
+	var p *pageState
+	if f.decideTurns(0) {
+		f.nodes.with(f.node, func(n *nodeState) {
+			if !n.pages.turns.writing && n.pages.buffering > 0 {
+				p = n.pages
+				p.turns.writers++
+				p.addUser(ctx, false).slow.Store(true) // an append has its offset, so a growth must wait for it
+			}
+		})
+	}
+	if p == nil {
+		return func() {}
+	}
+	f.kernel.WillBlock(ctx.Number)
+	f.poll(ctx, func() bool {
+		f.nodes.mu.Lock()
+		defer f.nodes.mu.Unlock()
+		if !p.sizeIsSteady() { // that change may be waiting for this write
+			p.turns.entitle(false)
+		}
+		return !slices.Contains(slices.Collect(maps.Values(p.turns.readers)), true)
+	})
+	f.searchUsers(false)
+	_ = f.awaitUsers(ctx, true, waitOnPage) // then one of them may fail
+	return func() {
+		f.nodes.with(f.node, func(n *nodeState) { p.turns.writers, p.turns.writing = p.turns.writers-1, n.noSec })
+	}
+}
