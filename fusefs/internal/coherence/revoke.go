@@ -94,6 +94,9 @@ func (v revocation) run(ctx context.Context) {
 	cached, bareRoot := false, false
 	v.nodes.with(v.id, func(n *nodeState) {
 		cached = n.inPageCache() || n.isOpen() && n.pages.reporting()
+		if n.isOpen() {
+			n.pages.turns.recalled = true
+		}
 		bareRoot = v.id == fuse.FUSE_ROOT_ID && n.access == access{}
 	})
 	if bareRoot { // it has no permissions until its first GETATTR, which a notification would cancel

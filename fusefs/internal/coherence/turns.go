@@ -6,12 +6,11 @@ import (
 	"time"
 
 	"github.com/distrifs/distrifs/fusefs/internal/procfs"
-	"github.com/distrifs/distrifs/internal/syncx"
 )
 
 // A buffered write changes pages before the mount hears of it. If another client has resized the file, it
 // and a read(2) can each keep the other from a right result, and one must fail (tails.go, shortread.go). So
-// in a shared file with a partial last page, they take turns:
+// in a file with a partial last page that other clients use, they take turns:
 //
 //   - Without S_NOSEC, a write first asks for the file's capabilities. That request waits for the readers.
 //   - A read's GETATTR then waits for a helper's SETATTR, which takes the inode's lock and clears S_NOSEC.
@@ -25,11 +24,12 @@ const (
 
 // turns is guarded by nodeTable.mu.
 type turns struct {
-	taken   bool
-	futile  bool              // the helper cannot touch the file
-	writing bool              // the readers have left
-	writers int               // wait for their turn
-	readers map[*Request]bool // likewise; true once it has come
+	recalled bool // since the file was opened
+	taken    bool
+	futile   bool              // the helper cannot touch the file
+	writing  bool              // the readers have left
+	writers  int               // wait for their turn
+	readers  map[*Request]bool // likewise; true once it has come
 }
 
 // keepsReadersOut reports whether it is the writers' turn, or will be next.
@@ -43,21 +43,25 @@ func (p *pageState) sizeIsSteady() bool {
 	return p.readers == 0 || p.extending == 0 && (p.growth == nil || !p.growth.quiet)
 }
 
-// decideTurns finds out whether a file's readers and writers take turns. Once its size has ended within a
-// page, they do while it is shared.
+// decideTurns finds out whether a file's readers and writers take turns. They begin with a partial page, and
+// end when the file is private. Beginning costs a search of /proc, so a lone handle first needs a recall.
 func (f cachedFile) decideTurns(size uint64) (taken bool) {
 	var p *pageState
 	f.nodes.with(f.node, func(n *nodeState) {
-		if n.isOpen() && (n.pages.turns.taken || n.pages.buffering > 0 && (n.mayEndInPage() || size != pageStart(size))) {
+		if !n.isOpen() {
+			return
+		}
+		contended := n.pages.buffering > 0 && (n.pages.turns.recalled || n.pages.handles > 1)
+		if n.pages.turns.taken || contended && (n.mayEndInPage() || size != pageStart(size)) {
 			p = n.pages
 		}
 	})
 	if p == nil {
 		return false
 	}
-	taken = f.leases.CacheTTL() == 0 && !f.leases.Private(f.Inode(f.node))
+	shared := f.leases.CacheTTL() == 0 && !f.leases.Private(f.Inode(f.node))
 	f.nodes.with(f.node, func(*nodeState) {
-		taken = taken && !p.turns.futile
+		taken = shared && !p.turns.futile
 		p.turns.taken, p.turns.writing = taken, p.turns.writing && taken
 	})
 	return taken
@@ -68,42 +72,50 @@ func (f cachedFile) decideTurns(size uint64) (taken bool) {
 func (f cachedFile) admitReader(ctx *Request, size uint64) {
 	queues := f.decideTurns(size) && f.threads.Reads(ctx.Thread) == procfs.Yes // lseek has the lock
 	var touched <-chan struct{}
-	touches, began, raising := 0, f.now(), false
-	defer f.nodes.with(f.node, func(n *nodeState) { delete(n.pages.turns.readers, ctx) })
-	f.poll(ctx, func() (admitted bool) {
-		if syncx.IsClosed(touched) {
-			touched, touches = nil, touches+1
-		}
-		waits, writer := false, uint32(0)
-		admitted = true
+	var waits, raising bool
+	touches, began, writer := 0, f.now(), uint32(0)
+	admit := func() (admitted bool) {
+		admitted, waits = true, false
 		f.nodes.with(f.node, func(n *nodeState) {
 			p := n.pages
-			waits = queues && !p.turns.readers[ctx] && n.keepsReadersOut()
 			if p.turns.readers[ctx] {
 				touches = 0
+			} else if queues && n.keepsReadersOut() {
+				p.turns.futile = p.turns.futile || touches == maxTouches
+				waits, writer = !p.turns.futile && f.now().Sub(began) < turnPatience, p.writer
 			}
-			p.turns.futile = p.turns.futile || waits && touches == maxTouches
-			if waits, writer = waits && !p.turns.futile && f.now().Sub(began) < turnPatience, p.writer; waits {
+			if waits {
 				p.turns.enqueue(ctx)
 			}
 			if admitted = !waits && p.sizeIsSteady(); admitted && p.readers > 0 && ctx.Thread != 0 {
 				p.addUser(ctx, false)
 				p.turns.writing = p.turns.writing && !queues
 			}
-			raising = p.lastWrite != nil && p.lastEnd > size
-		})
-		if !admitted {
-			f.kernel.WillBlock(ctx.Number)
-			if ctx.finish != nil {
-				ctx.finish()
+			if raising = p.lastWrite != nil && p.lastEnd > size; admitted {
+				delete(p.turns.readers, ctx)
 			}
-			ctx.finish, ctx.leased = nil, false
+		})
+		return admitted
+	}
+	admitted := f.poll(ctx, func() bool {
+		if admit() {
+			return true
 		}
-		if waits && touched == nil { // the reader's descriptor may be on a read-only mount
+		if f.kernel.WillBlock(ctx.Number); ctx.finish != nil {
+			ctx.finish()
+		}
+		if ctx.finish, ctx.leased = nil, false; waits && touched == nil { // the reader's descriptor may be on a read-only mount
 			touched = f.sizes.Touch([]uint32{ctx.Thread, writer}[touches%2], f.Inode(f.node))
 		}
-		return admitted
+		if touched == nil || !waitFor(ctx, touched, pollBackoff.Max) {
+			return false
+		}
+		touched, touches = nil, touches+1
+		return admit()
 	})
+	if !admitted {
+		f.nodes.with(f.node, func(n *nodeState) { delete(n.pages.turns.readers, ctx) })
+	}
 	if raising { // a READ would have to fail while the writer waits for its page
 		f.kernel.WillBlock(ctx.Number)
 		f.awaitLastWrite(ctx, f.node)
