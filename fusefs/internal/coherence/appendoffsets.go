@@ -22,6 +22,7 @@ const (
 type appendOffsets struct {
 	list    []uint64
 	floor   uint64 // the kernel's size is at least this
+	raising uint64 // likewise, once the last notification of a size has taken effect
 	unknown bool   // the list lacks what a predecessor knew
 	locking bool   // a notification waits for the inode's lock
 }
@@ -46,7 +47,7 @@ func (n *nodeState) noteSize(size uint64) {
 			a.list = append(a.list, offset)
 		}
 	}
-	if a.floor = min(a.floor, size); len(a.list) > maxAppendOffsets { // the first may be that of a waiting call
+	if a.floor, a.raising = min(a.floor, size), min(a.raising, size); len(a.list) > maxAppendOffsets { // the first may be that of a waiting call
 		a.list = slices.Delete(a.list, maxAppendOffsets/2, maxAppendOffsets/2+2)
 	}
 }
@@ -82,6 +83,7 @@ func (s *Tracker) sizeRaised(node, size uint64, locked bool) {
 	locks := false
 	s.nodes.with(node, func(n *nodeState) {
 		a := &n.offsets
+		size = min(size, a.raising) // a truncation may have followed
 		if a.floor = size; n.writable == 0 || locked {
 			a.ruleOutBelow(size)
 		} else if locks = !a.locking && !s.weakExpiry; locks {

@@ -359,7 +359,7 @@ func (f cachedFile) raise(g *growth, due func(*nodeState) bool) bool {
 // mayReach raises the bound on the kernel's size, also for the READs in progress.
 func (n *nodeState) mayReach(size uint64) {
 	n.noteSize(size)
-	n.maxSize, n.likelySize = max(n.maxSize, size), max(n.likelySize, size)
+	n.maxSize, n.likelySize, n.offsets.raising = max(n.maxSize, size), max(n.likelySize, size), size
 	n.confirm(size)
 	if n.pages != nil {
 		for _, r := range n.pages.requests {

@@ -257,3 +257,20 @@ func TestAppendMayFollowAWriteAcrossALowerSize(t *testing.T) {
 		}
 	})
 }
+
+// The end of a growth must not rule out a size that the kernel has got since. G1
+func TestAppendMayFollowATruncationDuringAGrowth(t *testing.T) {
+	withSharedFile(t, func(f *fixture, page uint64) {
+		f.kernel.before = func(off int64) {
+			if off == int64(4*page-1) { // the size is raised
+				f.kernel.before = nil
+				f.resizeElsewhere(2 * page)
+				f.ReplyRefresh(f.request(8), new(f.file.attr))
+			}
+		}
+		f.resizeElsewhere(4 * page)
+		if f.stat(); !f.CheckOffset(f.id, 2*page).Possible {
+			t.Error("an append cannot begin at the truncated size")
+		}
+	})
+}
