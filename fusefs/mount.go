@@ -164,6 +164,7 @@ func (s *Server) adopt(offered transport.Features, opts *Options) {
 	s.fs.aclVerdicts = offered.Has(fuse.CAP_SETXATTR_EXT)
 	s.fs.attach(s.kernel, coherence.Config{
 		Kernel:         s.kernel,
+		Device:         s.device,
 		CarriesMounts:  func() bool { return mountpoint.CarriesMounts(s.mountpoint) },
 		DropEntries:    func(dir proto.InodeID) { hooks.Mount(s.fs.client).DropEntries(dir) },
 		MaxDropping:    opts.maxDropping(),

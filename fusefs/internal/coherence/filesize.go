@@ -113,8 +113,8 @@ func (t *nodeTable) endGrowth(id uint64, n *nodeState) {
 	}
 }
 
-// fitPages drops pages without a lease, and grows the file to the size in attr. A request with a lease
-// yields to a recall if a user sleeps for a page. That may be another mount's, and wait for the same recall.
+// fitPages drops pages without a lease, and grows the file to the size in attr. A request that a recall waits for
+// yields to it if a user sleeps for a page. That may be another mount's, and wait for the same recall.
 func (s *Tracker) fitPages(ctx *Request, attr *client.Attr) (err error) {
 	node := s.Node(attr.Inode)
 	var p *pageState
@@ -154,7 +154,7 @@ func (s *Tracker) fitPages(ctx *Request, attr *client.Attr) (err error) {
 		}
 	}
 	onPage := func(bool) error {
-		if ctx.leased && s.nodes.isRevoked(node) {
+		if ctx.needsLease && s.nodes.isRevoked(node) {
 			return errYield
 		}
 		return nil

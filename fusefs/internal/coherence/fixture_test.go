@@ -134,7 +134,7 @@ func (*fixture) InRead(thread, _ uint32) procfs.Answer {
 	return either(thread == faultingThread, procfs.Unknown, procfs.Yes)
 }
 
-func (f *fixture) Using(_ uint32, among ...uint32) []uint32 {
+func (f *fixture) Using(_ string, _ uint32, among ...uint32) []uint32 {
 	if len(among) > 0 {
 		return nil
 	}

@@ -754,7 +754,7 @@ func (k *modelKernel) Cached(id uint32, _ proto.InodeID) (size uint64, known boo
 	return size, known
 }
 
-func (k *modelKernel) Using(_ uint32, among ...uint32) (ids []uint32) {
+func (k *modelKernel) Using(_ string, _ uint32, among ...uint32) (ids []uint32) {
 	k.delay(5)
 	k.locked(func() {
 		for id, t := range k.threads {

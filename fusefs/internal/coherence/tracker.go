@@ -42,7 +42,7 @@ type Threads interface {
 	InSplice(thread uint32) procfs.Answer
 	InRename(thread uint32) procfs.Answer
 	InRestartableLookup(thread uint32) procfs.Answer
-	Using(inode uint32, among ...uint32) []uint32
+	Using(device string, inode uint32, among ...uint32) []uint32
 }
 
 // Sizes reaches the kernel's size of a file. The thread has the file open.
@@ -85,6 +85,7 @@ type Config struct {
 	Leases  Leases
 	Now     func() time.Time
 	Log     *slog.Logger
+	Device  string // of the mount, such as "0:57"
 
 	// CarriesMounts reports whether anything is mounted below this mount.
 	CarriesMounts func() bool
@@ -119,6 +120,7 @@ type Tracker struct {
 	leases  Leases
 	now     func() time.Time
 	log     *slog.Logger
+	device  string
 	root    proto.InodeID
 
 	dropEntries                         func(dir proto.InodeID)
@@ -156,6 +158,7 @@ func New(cfg Config) *Tracker {
 		expires: cfg.ExpiresEntries && !cfg.WeakExpiry, noDirectMmap: cfg.NoDirectMmap, directWrites: cfg.DirectWrites,
 		// Without FUSE_EXPIRE_ONLY, notifying a real name would detach mounts. Such kernels always lock.
 		weakExpiry: cfg.ExpiresEntries && cfg.WeakExpiry, fragileCounts: cfg.FragileCounts,
+		device:     cfg.Device,
 		deferAfter: cfg.DeferAfter,
 		dropping:   semaphore.NewWeighted(int64(max(1, cfg.MaxDropping))),
 		nodes:      newNodeTable(cfg.Threads),

@@ -137,7 +137,7 @@ func (f cachedFile) searchUsers(always bool) {
 	} else if len(openers) == 0 {
 		return
 	}
-	threads := f.threads.Using(f.Inode(f.node).Slot(), openers...)
+	threads := f.threads.Using(f.device, f.Inode(f.node).Slot(), openers...)
 	f.nodes.with(f.node, func(*nodeState) {
 		p := f.nodes.pagesOf(f.node)
 		for _, thread := range threads {

@@ -5,14 +5,15 @@ import (
 	"os"
 	"slices"
 	"strconv"
+	"strings"
 
 	"golang.org/x/sys/unix"
 )
 
 // Using returns the threads that may be in a call on a file without waiting for the mount: those that
-// are runnable or blocked, in a process that has the file open. inode is the low half of its number,
-// which an overlay keeps. If some threads are given and all still exist, only their processes count.
-func (t Threads) Using(inode uint32, among ...uint32) (threads []uint32) {
+// are runnable or blocked, in a process that has the file open. inode is the low half of its number on the
+// device. If some threads are given and all still exist, only their processes count.
+func (t Threads) Using(device string, inode uint32, among ...uint32) (threads []uint32) {
 	if !t.visible {
 		return nil
 	}
@@ -41,29 +42,53 @@ func (t Threads) Using(inode uint32, among ...uint32) (threads []uint32) {
 		if len(busy) == 0 {
 			continue
 		}
-		switch _, open := descriptorsOf(int(busy[0]), inode); open {
-		case Yes:
-			threads = append(threads, busy...)
-		case Unknown: // another user's thread may be blocked for good
+		if mountOf, err := descriptorsOf(busy[0], inode); err != nil { // another user's thread may be blocked for good
 			threads = append(threads, runnable...)
+		} else if mayReach(busy[0], mountOf, device) {
+			threads = append(threads, busy...)
 		}
 	}
 	return threads
 }
 
-// descriptorsOf lists a thread's descriptors of inodes with this low half of their number. It never touches
-// a file.
-func descriptorsOf(thread int, inode uint32) (fds []int, open Answer) {
-	dir := fdinfoOf(uint32(thread))
+// stackedTypes are filesystems that show another's files, and keep the low half of their inode numbers.
+var stackedTypes = []string{"overlay", "aufs", "ecryptfs"}
+
+// mayReach reports whether one of a thread's descriptors may be of a file on a device, which is empty if unknown.
+// Small inode numbers are common, and a wait for a thread that sleeps in another mount could be circular.
+func mayReach(thread uint32, mountOf map[int]string, device string) bool {
+	if len(mountOf) == 0 {
+		return false
+	}
+	table, _ := mountsByID(thread)
+	for fd, id := range mountOf {
+		m, listed := table[id]
+		if listed && (m.Device == device || device == "" || slices.Contains(stackedTypes, m.Type)) {
+			return true
+		}
+		if !listed { // it is detached, outside the thread's root, or the kernel's own
+			target, _ := os.Readlink(pathOf(thread, "fd/"+strconv.Itoa(fd)))
+			if strings.HasPrefix(target, "/") && !strings.HasPrefix(target, "/memfd:") {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// descriptorsOf returns a thread's descriptors of inodes with this low half of their number, and the IDs of their
+// mounts. It never touches a file.
+func descriptorsOf(thread, inode uint32) (mountOf map[int]string, err error) {
+	dir, mountOf := fdinfoOf(thread), map[int]string{}
 	entries, err := os.ReadDir(dir)
 	for _, e := range entries {
 		text, _ := os.ReadFile(dir + e.Name())
 		if d := parseDescriptor(text, ""); d.number != 0 && uint32(d.number) == inode {
 			fd, _ := strconv.Atoi(e.Name())
-			fds = append(fds, fd)
+			mountOf[fd] = d.mount
 		}
 	}
-	return fds, answer(err == nil, len(fds) > 0)
+	return mountOf, err
 }
 
 // OpenFile is a thread's descriptor, with attributes from the kernel's cache.
@@ -77,8 +102,8 @@ func (t Threads) OpenFile(thread uint32, device string, inode uint32) (f OpenFil
 	if !t.Visible(thread) {
 		return f, false
 	}
-	fds, _ := descriptorsOf(int(thread), inode)
-	for _, fd := range fds {
+	mountOf, _ := descriptorsOf(thread, inode)
+	for fd := range mountOf {
 		var st unix.Statx_t
 		err := unix.Statx(unix.AT_FDCWD, fmt.Sprintf("/proc/%d/fd/%d", thread, fd), unix.AT_STATX_DONT_SYNC, unix.STATX_INO|unix.STATX_SIZE, &st)
 		if err == nil && uint32(st.Ino) == inode && fmt.Sprintf("%d:%d", st.Dev_major, st.Dev_minor) == device {
