@@ -3,11 +3,13 @@ package client
 import (
 	"context"
 	"crypto/sha256"
+	"errors"
 	"io"
 	"sync"
 	"sync/atomic"
 	"syscall"
 
+	"github.com/distrifs/distrifs/client/fstypes"
 	"github.com/distrifs/distrifs/client/internal/openfile"
 	"github.com/distrifs/distrifs/client/internal/wire"
 	"github.com/distrifs/distrifs/internal/errpaths"
@@ -174,14 +176,14 @@ func NewPiece() *Piece { return pipeline.GetBuffer(PieceSize) }
 func FillsPiece(off int64, n int) bool { return openfile.FillsPiece(off, n) }
 
 // HandOver is PlaceAt for the bytes of a piece, and takes ownership of it. If FillsPiece holds, they
-// are not copied.
+// are not copied. A write that finds another size than it expects leaves them valid, so that it can be repeated.
 func (f *File) HandOver(ctx context.Context, piece *Piece, off int64) (int, error) {
 	if !FillsPiece(off, len(piece.Bytes)) {
 		defer piece.Release()
 		return f.PlaceAt(ctx, piece.Bytes, off)
 	}
 	n, err := f.h.Write(ctx, openfile.Write{Data: piece.Bytes, Offset: off, Piece: piece})
-	if n == 0 {
+	if n == 0 && !errors.Is(err, fstypes.ErrResized) {
 		piece.Release()
 	}
 	return n, f.named(err)

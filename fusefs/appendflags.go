@@ -56,6 +56,7 @@ type placement struct {
 // than the client knows, but has no other client's data in the WRITE's range.
 func (p placement) chooseOffset(size int, rangeLease bool) error {
 	s, ctx, h, in := p.ctx.fs, p.ctx, p.h, p.in
+	ctx.expectsSize = false // an earlier attempt's
 	at, flagged := s.caches.CheckOffset(in.NodeId, in.Offset), in.Flags&unix.O_APPEND != 0
 	if !flagged && !at.Possible && !at.Unknown {
 		return nil
@@ -178,16 +179,13 @@ func (s *fileSystem) orderParts(h *fileHandle, in *fuse.WriteIn) (await func(*ca
 	}
 }
 
-// run calls write, which calls chooseOffset, until the data has a place or is refused.
+// run calls write, which calls chooseOffset, and refuses a doubtful WRITE.
 func (p placement) run(write func() (int, error)) (n int, err error) {
 	ctx, h, in := p.ctx, p.h, p.in
 	if isDirect(in) && h.doubts.refuse(in, false) {
 		return 0, proto.Interrupted
 	}
-	for err = hooks.ErrResized; errors.Is(err, hooks.ErrResized); {
-		ctx.expectsSize = false
-		n, err = write()
-	}
+	n, err = write()
 	if ctx.doubted != nil {
 		p.moveAppends()
 	}

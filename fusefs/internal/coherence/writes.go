@@ -3,6 +3,7 @@ package coherence
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/client"
+	"github.com/distrifs/distrifs/client/hooks"
 	"github.com/distrifs/distrifs/fusefs/internal/mapped"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -73,7 +75,7 @@ type recentRead struct {
 }
 
 // Write serves a WRITE. prepare runs before the data is written, and finish after that
-// unless it is a write-back.
+// unless it is a write-back. After hooks.ErrResized, prepare runs again.
 func (s *Tracker) Write(ctx *Request, h *Handle, in *fuse.WriteIn, data []byte, prepare, finish func() error) (n int, err error) {
 	back, phase := in.WriteFlags&fuse.WRITE_CACHE != 0, phaseWriting
 	size := len(data)
@@ -107,8 +109,10 @@ func (s *Tracker) Write(ctx *Request, h *Handle, in *fuse.WriteIn, data []byte, 
 		}
 		defer end()
 	}
-	if err = prepare(); err == nil {
-		n, err = s.writeData(ctx, h, r, in)
+	for err = hooks.ErrResized; errors.Is(err, hooks.ErrResized); {
+		if err = prepare(); err == nil {
+			n, err = s.writeData(ctx, h, r, in)
+		}
 	}
 	if err == nil {
 		err = finish()
@@ -188,7 +192,7 @@ func (s *Tracker) endWrite(ctx *Request, h *Handle, r *pageRequest, err error) e
 	if err == nil {
 		err = s.clearForWrite(ctx, r)
 	}
-	if err != nil { // its reply cancels short counts too, but the handler may first try again
+	if err != nil { // its reply cancels short counts too
 		s.withdrawWrite(ctx, w.node)
 		shared := !s.leases.Private(s.Inode(w.node))
 		s.nodes.with(w.node, func(n *nodeState) {
