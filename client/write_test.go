@@ -2,11 +2,14 @@ package client
 
 import (
 	"bytes"
+	"context"
+	"errors"
 	"testing"
 	"testing/synctest"
 
 	"github.com/google/uuid"
 
+	"github.com/distrifs/distrifs/client/fstypes"
 	"github.com/distrifs/distrifs/proto"
 	"github.com/distrifs/distrifs/test/memcluster"
 )
@@ -45,6 +48,18 @@ func TestPiecesAreHandedOver(t *testing.T) {
 			if piece.Bytes != nil {
 				t.Error("a piece that could not be written is nobody's")
 			}
+		}
+	})
+}
+
+// The mount repeats such a write from the same memory.
+func TestHandOverKeepsThePieceAfterAResize(t *testing.T) {
+	onBusyCluster(t, func(t *testing.T, cluster *busyCluster) {
+		f, piece, want := create(t, connect(t, cluster), "/file"), NewPiece(), noise(1, PieceSize)
+		copy(piece.Bytes, want)
+		ctx := context.WithValue(t.Context(), fstypes.ExpectedSize{}, new(int64(1)))
+		if _, err := f.HandOver(ctx, piece, 0); !errors.Is(err, fstypes.ErrResized) || !bytes.Equal(piece.Bytes, want) {
+			t.Errorf("the piece has %d bytes after %v", len(piece.Bytes), err)
 		}
 	})
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
+	"github.com/distrifs/distrifs/fusefs/internal/mapped"
 	"github.com/distrifs/distrifs/fusefs/internal/transport"
 )
 
@@ -53,13 +54,11 @@ func (f cachedFile) mayContinue(ctx *Request, at span, buffered bool) bool {
 func (f cachedFile) append(ctx *Request, h *Handle, r *pageRequest) (n int, err error) {
 	w := r.write
 	found := func(end int64) {
-		if !w.buffered { // a write-back in progress cannot reach beyond the old end
-			f.nodes.cover(r, end)
-		} else if uint64(end) != w.start && (len(w.data) >= kernelPage || f.nodes.wasRead(w.node)) {
-			// The kernel has copied the bytes to where it takes the file to end. They show there if
-			// they fill a page, or if the page was read before.
-			f.nodes.cover(r, end)
-			w.reread = true
+		// The kernel has copied buffered bytes to where it takes the file to end. They show there if
+		// they fill a page, or if the page was read before.
+		misplaced := w.buffered && uint64(end) != w.start && (len(w.data) >= kernelPage || f.nodes.wasRead(w.node))
+		if w.reread = w.reread || misplaced; misplaced || !w.buffered {
+			f.nodes.coverAppend(r, end)
 		}
 	}
 	pin, continues := appendPin{handle: h, since: f.now()}, f.mayContinue(ctx, w.span, w.buffered)
@@ -77,6 +76,17 @@ func (f cachedFile) append(ctx *Request, h *Handle, r *pageRequest) (n int, err 
 		f.keepPin(&pin)
 	}
 	return n, err
+}
+
+// coverAppend is cover for a WRITE that cannot wait for the earlier write-backs. They have only padding in
+// its range.
+func (t *nodeTable) coverAppend(r *pageRequest, off int64) {
+	earlier := t.cover(r, off)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, w := range earlier {
+		w.spares = append(w.spares, mapped.Range{Start: r.write.covered.start, End: r.write.covered.end})
+	}
 }
 
 // keepPin releases a pin when the call has returned, unless another WRITE has taken it.

@@ -81,6 +81,7 @@ func (t *nodeTable) noteUser(ctx *Request, id uint64, attr *client.Attr) (cutter
 	}
 	p := t.pagesOf(id)
 	_, revealsTail := p.tailBelow(attr.Size)
+	revealsTail = revealsTail && !ctx.refreshes
 	needsSize := ctx.sizeOnly || ctx.refreshes || ctx.Returned != nil
 	besideWrite := p.wroteAt > ctx.began || p.buffersWrite() || n.keepsReadersOut() && attr.Size < n.likelySize && !needsSize
 	overtakes := attr.Size < n.likelySize && n.certain != nil && !n.certain.applied.Load()

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"os"
 	"slices"
+	"sync"
 	"sync/atomic"
 
 	"github.com/distrifs/distrifs/client"
@@ -89,14 +90,8 @@ type growth struct {
 	size      uint64
 	since     uint64 // the clock when the size was known
 	sent      bool
-	raisedAt  uint64 // the clock when that notification had returned, or 0
-	quiet     bool   // no read(2) may be in progress
-	forgotten bool   // the node's lookups have reached 0 meanwhile
-}
-
-// mayExceed reports whether a growth, which may be nil, can raise the size beyond end after a time.
-func (g *growth) mayExceed(end, after uint64) bool {
-	return g != nil && (!g.sent && g.size > end || g.sent && (g.raisedAt == 0 || g.raisedAt > after))
+	quiet     bool // no read(2) may be in progress
+	forgotten bool // the node's lookups have reached 0 meanwhile
 }
 
 // beginGrowth needs t.mu. A file has one growth at a time.
@@ -351,7 +346,6 @@ func (f cachedFile) raise(g *growth, due func(*nodeState) bool) bool {
 	}
 	f.kernel.ExtendInode(f.node, size)
 	f.nodes.endNotification(sent, span{node: f.node})
-	f.nodes.with(f.node, func(*nodeState) { g.raisedAt = f.nodes.clock.Add(1) })
 	f.notify(f.node, int64(size-1), 1) // the empty page that this left
 	return true
 }
@@ -362,9 +356,13 @@ func (n *nodeState) mayReach(size uint64) {
 	n.maxSize, n.likelySize, n.offsets.raising = max(n.maxSize, size), max(n.likelySize, size), size
 	n.confirm(size)
 	if n.pages != nil {
-		for _, r := range n.pages.requests {
-			r.expected = max(r.expected, size)
-		}
+		n.pages.expect(size)
+	}
+}
+
+func (p *pageState) expect(size uint64) {
+	for _, r := range p.requests {
+		r.expected = max(r.expected, size)
 	}
 }
 
@@ -400,6 +398,9 @@ func (n *nodeState) resize(ctx *Request, size uint64) {
 // expectSize records the size that a reply gives the kernel. The WRITEs in progress will extend the file from there.
 func (n *nodeState) expectSize(size uint64) {
 	if size < n.likelySize && n.isOpen() {
+		if gap := &n.pages.growthGap; gap.end > 0 {
+			gap.start = min(gap.start, size)
+		}
 		for _, r := range n.pages.requests {
 			if w := r.write; w != nil && w.gap.end > 0 {
 				w.gap.start = min(w.gap.start, size)
@@ -425,6 +426,11 @@ func (s *Tracker) wrote(ctx *Request, w span, own *pageRequest) {
 		s.nodes.cancelReplies(n)
 		if n.pages.wroteAt = n.notifiedAt; n.pages.readers > 0 {
 			n.pages.lastWrite, n.pages.lastEnd = &reply{thread: ctx.Thread, request: ctx.Number}, w.end
+			if n.pages.exposure.excludes = own != nil && own.write.excludes; n.pages.exposure.excludes {
+				if n.pages.expect(w.end); s.hidden(ctx) && !s.weakExpiry {
+					n.pages.lastWrite.unlocked = sync.OnceValue(s.file(w.node).whenUnlocked)
+				}
+			}
 		}
 	})
 }

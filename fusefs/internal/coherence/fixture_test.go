@@ -118,6 +118,7 @@ type fixture struct {
 	activity func(thread uint32) procfs.Activity
 	using    []uint32 // what a search finds
 	searches int
+	cached   uint64 // the kernel's size; 0 if /proc does not show it
 	id       uint64
 	h        *Handle
 }
@@ -142,11 +143,12 @@ func (f *fixture) Using(_ string, _ uint32, among ...uint32) []uint32 {
 	return f.using
 }
 
-func (*fixture) Cached(uint32, proto.InodeID) (uint64, bool) { return 0, false }
-func (*fixture) Buffers(uint32) int                          { return 1 }
-func (*fixture) CopiesNoPage(uint32, bool) procfs.Answer     { return procfs.No }
-func (*fixture) Reads(uint32) procfs.Answer                  { return procfs.Unknown }
-func (*fixture) InSplice(uint32) procfs.Answer               { return procfs.No }
+func (f *fixture) Cached(uint32, proto.InodeID) (uint64, bool) { return f.cached, f.cached > 0 }
+func (*fixture) Buffers(uint32) int                            { return 1 }
+func (*fixture) CopiesNoPage(uint32, bool) procfs.Answer       { return procfs.No }
+func (*fixture) Reads(uint32) procfs.Answer                    { return procfs.Unknown }
+func (*fixture) InSplice(uint32) procfs.Answer                 { return procfs.No }
+func (*fixture) InLockingCall(uint32) procfs.Answer            { return procfs.No }
 func (*fixture) LookUp(context.Context, proto.InodeID, bool) (uint64, error) {
 	return 0, errors.ErrUnsupported
 }

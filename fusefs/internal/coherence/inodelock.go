@@ -108,11 +108,5 @@ func (f cachedFile) mayBlockCutter(ctx *Request) bool {
 		})
 		return over
 	}
-	if f.followed.Load() == 0 || ctx.locked || ctx.sizeOnly || over() {
-		return false
-	}
-	f.kernel.WillBlock(ctx.Number)
-	limited, cancel := context.WithTimeout(ctx, retryPatience)
-	defer cancel()
-	return !f.poll(limited, over)
+	return f.followed.Load() > 0 && !ctx.locked && !ctx.sizeOnly && !f.pollBriefly(ctx, over)
 }

@@ -214,10 +214,14 @@ func (s *Tracker) writeBack(ctx context.Context, h *Handle, r *pageRequest) erro
 	off := int64(w.start)
 	var inFile []byte
 	var conflicts []uint64
+	spares := func() (all []mapped.Range) { // an append adds its range before its data
+		s.nodes.with(w.node, func(*nodeState) { all = w.spares })
+		return all
+	}
 	err := h.file.MergeMappedAt(ctx, off, func(lease client.LeaseGeneration) ([]byte, error) {
 		s.leases.OwnsPages(s.Inode(w.node), lease) // others must not see only some of the stores
 		// The kernel's size may be too large, and its padding must not extend the file.
-		if len(w.spares) == 0 && w.end <= h.file.Attr().Size && !s.bases.NeedMerge(w.node, w.start, w.data, lease) {
+		if w.end <= h.file.Attr().Size && len(spares()) == 0 && !s.bases.NeedMerge(w.node, w.start, w.data, lease) {
 			inFile, conflicts = w.data, nil
 			return inFile, nil
 		}
@@ -226,7 +230,7 @@ func (s *Tracker) writeBack(ctx context.Context, h *Handle, r *pageRequest) erro
 		if err != nil && !errors.Is(err, io.EOF) {
 			return nil, err
 		}
-		conflicts = s.bases.Merge(w.node, w.start, w.data, current[:n], lease, w.spares)
+		conflicts = s.bases.Merge(w.node, w.start, w.data, current[:n], lease, spares())
 		inFile = current[:n]
 		return inFile, nil
 	})

@@ -42,27 +42,29 @@ func TestMain(m *testing.M) { invarianttest.Main(m) }
 
 // scenario says what happens to the file while readers follow its end.
 type scenario struct {
-	truncations bool // by another client
-	localWrites bool
-	mostlyLocal bool // leases last for many writes, and the writer reads too
-	mapping     bool
-	follows     bool // a mapping reads the header and then the last byte
-	watches     bool // a mapping reads what another client writes to the header
-	lostLeases  bool
-	resumes     bool // see modelFile
-	shared      bool // the handles are opened after the file is shared
-	hidden      bool // the callers are outside the mount's PID namespace
-	twoPages    bool // the end of the file is in another page than the header
-	appends     bool // local writes have O_APPEND
-	reopens     bool // the file is open only during each read or store
-	lateCuts    bool // see modelKernel
-	lateFault   bool // nobody reads, and the mapping is first used after a few changes; see lateWriters
-	chmods      bool // each change also sets new permissions
-	links       bool // a further program calls link and utimes
-	pushes      bool // the other client pushes sizes, which may arrive late
-	denials     bool // see modelFile
-	splicers    int  // further readers that use sendfile, which takes the page cache even for a direct handle
-	oldKernel   bool // it cannot map direct handles, so visible callers read through the page cache
+	truncations  bool // by another client
+	localWrites  bool
+	mostlyLocal  bool // leases last for many writes, and the writer reads too
+	mapping      bool
+	follows      bool // a mapping reads the header and then the last byte
+	watches      bool // a mapping reads what another client writes to the header
+	lostLeases   bool
+	resumes      bool // see modelFile
+	shared       bool // the handles are opened after the file is shared
+	hidden       bool // the callers are outside the mount's PID namespace
+	twoPages     bool // the end of the file is in another page than the header
+	appends      bool // local writes have O_APPEND
+	rotates      bool // a further program appends here throughout, and all other changes are truncations
+	hiddenWriter bool // that program alone is hidden
+	reopens      bool // the file is open only during each read or store
+	lateCuts     bool // see modelKernel
+	lateFault    bool // nobody reads, and the mapping is first used after a few changes; see lateWriters
+	chmods       bool // each change also sets new permissions
+	links        bool // a further program calls link and utimes
+	pushes       bool // the other client pushes sizes, which may arrive late
+	denials      bool // see modelFile
+	splicers     int  // further readers that use sendfile, which takes the page cache even for a direct handle
+	oldKernel    bool // it cannot map direct handles, so visible callers read through the page cache
 	// wholePages is for how many changes the file keeps whole pages and does not shrink.
 	wholePages int
 	rareSeeds  []uint64 // they have found races that the usual seeds miss
@@ -106,7 +108,14 @@ func TestKernelModel(t *testing.T) {
 		"whole pages":        {localWrites: true, mapping: true, lostLeases: true, shared: true, wholePages: modelSteps},
 		"growing pages":      {localWrites: true, mapping: true, shared: true, wholePages: 20, follows: true},
 		"appends, unmapped":  {truncations: true, localWrites: true, appends: true},
-		"appends here":       {truncations: true, localWrites: true, appends: true, mapping: true, rareSeeds: []uint64{5289, 6753, 920960, 941850}},
+		"appends here":       {truncations: true, localWrites: true, appends: true, mapping: true, rareSeeds: []uint64{258, 5289, 6753, 920960, 941850}},
+		"rotation":           {truncations: true, rotates: true},
+		"rotation, mapped":   {truncations: true, rotates: true, mapping: true, rareSeeds: []uint64{70, 204}},
+		"rotation, lost":     {truncations: true, rotates: true, mapping: true, lostLeases: true, rareSeeds: []uint64{212}},
+		"rotation, shared":   {truncations: true, rotates: true, mapping: true, shared: true},
+		"rotation, hidden":   {truncations: true, rotates: true, mapping: true, hidden: true, rareSeeds: []uint64{248}},
+		"rotation, mixed":    {truncations: true, rotates: true, mapping: true, hiddenWriter: true},
+		"rotation, sendfile": {truncations: true, rotates: true, splicers: 1},
 		"leaves whole pages": {truncations: true, localWrites: true, mapping: true, lostLeases: true, shared: true, wholePages: 10},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -156,7 +165,7 @@ func newModel(t *testing.T, s scenario, seed uint64) *model {
 func newModelOf(t *testing.T, s scenario, seed uint64, initial []byte) *model {
 	sched := &schedule{seed: seed}
 	sched.changed.L = &sched.mu
-	file := &modelFile{schedule: sched, t: t, history: [][]byte{initial}, shared: s.shared, resumes: s.resumes, chmods: s.chmods, denials: s.denials}
+	file := &modelFile{schedule: sched, t: t, history: [][]byte{initial}, shared: s.shared, resumes: s.resumes, chmods: s.chmods, denials: s.denials, repeats: s.rotates}
 	k := &modelKernel{
 		schedule: sched, file: file, zeroesOnWriteBack: !s.oldKernel, lateCuts: s.lateCuts || s.hidden, lateWriters: s.lateFault, hidesCallers: s.hidden, size: uint64(len(initial)), mtime: 1, maxSize: max(maxModelSize, uint64(len(initial))),
 		threads: map[uint32]*thread{}, inFlight: map[uint64]bool{}, pages: map[uint64]*page{},
@@ -194,6 +203,11 @@ func (m *model) run() {
 		}
 		if m.mapping {
 			m.start(unix.O_RDWR, m.storeToHeader)
+		}
+		if m.rotates {
+			t := m.modelKernel.newProgram(m.hidden || m.hiddenWriter)
+			h := m.open(t, unix.O_WRONLY|unix.O_APPEND)
+			m.loop(t, func(t *thread, random *rand.Rand) { m.appendRecord(t, h, random) })
 		}
 		if m.links {
 			m.loop(m.newProgram(), m.linkOrSetTimes)
@@ -301,7 +315,9 @@ func (m *model) loop(t *thread, step func(*thread, *rand.Rand)) {
 
 func (m *model) stat(t *thread) {
 	first := m.completed
+	t.stats = true
 	size, mtime := m.getattr(t, nil)
+	t.stats = false
 	if int(mtime) <= first && !m.mapping { // the model's write-backs invalidate no times
 		m.fail("stat shows the time of change %d after change %d", mtime, first+1)
 	}
@@ -334,7 +350,7 @@ func (m *model) readTheEnd(t *thread, h *Handle, random *rand.Rand) {
 	off := uint64(max(headerSize, len(m.file.data())-random.IntN(300)))
 	const size = 600
 	got, err := m.read(t, h, off, size)
-	if err != nil && !m.mayFail(false) {
+	if err != nil && !m.mayFail() {
 		m.fail("read at %d: %v", off, err)
 	}
 	candidates := append(slices.Clone(m.file.history[first:]), m.localChange)
@@ -357,15 +373,9 @@ func (m *model) readTheEnd(t *thread, h *Handle, random *rand.Rand) {
 	}
 }
 
-// mayFail reports whether a READ that finds another client's truncation may fail in place of showing
-// zeros. That takes a handle from before the file was shared or left whole pages, and a lost lease or a
-// local write that may raise the size: a buffered one, or an append that waits for a mapping's page. Turns keep
-// writes from read(2), unless an append's size lingers or a denied lease lets an outdated size in.
-func (m *model) mayFail(faults bool) bool {
-	cached, lingers := !m.shared || m.leftWholePages || m.oldKernel || m.splicers > 0, m.appends && m.mapping
-	raises := m.localWrites && (m.oldKernel || m.wholePages > 0 || lingers) && (faults || lingers || m.denials)
-	return m.truncations && cached && !m.hidden && (m.lostLeases || raises)
-}
+// mayFail reports whether a read may fail in place of showing zeros. A splice sends no request that could wait
+// for an append's turn, and its page is then that of other readers too.
+func (m *model) mayFail() bool { return m.splicers > 0 && m.rotates }
 
 // mayInterruptChange reports whether a buffered write or a truncation may fail. A thread that applies
 // another client's truncation can sleep for a mapping's page, which waits for that change.
@@ -403,7 +413,7 @@ func (m *model) storeToHeader(t *thread, h *Handle, random *rand.Rand) {
 		if m.header[slot] = value; random.IntN(4) == 0 {
 			m.sync(t, h, 0, headerSize)
 		}
-	} else if !m.mayFail(true) {
+	} else {
 		m.fail("page fault: %v", err)
 	}
 }
@@ -416,6 +426,9 @@ func (m *model) modify(t *thread, h *Handle, random *rand.Rand) {
 		data := bytes.Repeat([]byte{byte(step)}, 1+random.IntN(120))
 		shorter, lost := size-1-uint64(random.IntN(250)), m.lostLeases && random.IntN(3) == 0
 		local, truncate := m.localWrites && random.IntN(2) == 0, m.truncations && random.IntN(3) == 0
+		if m.rotates {
+			truncate, shorter = true, max(2*headerSize, size-min(size, uint64(random.IntN(400))))
+		}
 		if m.mostlyLocal && random.IntN(4) > 0 {
 			local, truncate = true, false
 			m.readTheEnd(t, h, random)
@@ -456,6 +469,20 @@ func (m *model) modify(t *thread, h *Handle, random *rand.Rand) {
 		m.unlocked(func() { time.Sleep(time.Duration(random.Int64N(int64(3 * time.Millisecond)))) })
 	}
 	m.done = true
+}
+
+// appendRecord may find the kernel's size too large, and then raises it further.
+func (m *model) appendRecord(t *thread, h *Handle, random *rand.Rand) {
+	for range 1 + random.IntN(4) {
+		record := bytes.Repeat([]byte{byte(1 + random.IntN(255))}, 1+random.IntN(120))
+		if max(m.size, uint64(len(m.file.data()))) > maxModelSize-2*120 {
+			return
+		}
+		if n, err := m.write(t, h, 0, record); n != len(record) {
+			m.fail("an append stores %d of %d bytes: %v", n, len(record), err)
+		}
+		m.completed = len(m.file.history) - 1
+	}
 }
 
 // writeHere repeats a write that is interrupted or short, as programs do. Only a buffered one may be

@@ -11,6 +11,7 @@ import (
 
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/client/fstypes"
+	"github.com/distrifs/distrifs/client/hooks"
 	"github.com/distrifs/distrifs/internal/syncx"
 	"github.com/distrifs/distrifs/proto"
 )
@@ -28,9 +29,11 @@ type modelFile struct {
 	resumes bool // the master answers reads between the loss of a lease and the Welcome
 	chmods  bool // see scenario
 	denials bool // a recall overtakes some grants
+	repeats bool // some writes find another size than they expect
 	inPlace bool // the file is too large for a history of its contents, and does not grow
 
-	history [][]byte // every state; the last is the present one
+	history [][]byte    // every state; the last is the present one
+	known   client.Attr // when the last lease ended
 
 	lease       client.LeaseGeneration // 0: none
 	generations client.LeaseGeneration
@@ -118,6 +121,7 @@ func (f *modelFile) changeElsewhere(lost bool, change func()) {
 	case f.lease == 0:
 	case lost && !f.exclusive:
 		f.lease, f.suspended = 0, f.resumes
+		f.known = f.attr()
 		if f.unlocked(func() { f.tracker.Discard(f.t.Context(), modelNode) }); f.suspended {
 			f.unlocked(func() { f.delay(2) })
 			f.suspended = false
@@ -130,6 +134,7 @@ func (f *modelFile) changeElsewhere(lost bool, change func()) {
 		f.sealed = true
 		f.until(func() bool { return f.pins == 0 })
 		f.lease, f.exclusive, f.recall, f.sealed = 0, false, nil, false
+		f.known = f.attr()
 		f.unlocked(resume)
 	}
 	f.unlocked(func() { f.delay(2) })
@@ -152,7 +157,7 @@ func (*modelFile) KeepCache() bool         { return true }
 func (f *modelFile) WriteShared() bool     { return f.shared }
 
 func (f *modelFile) Attr() (attr client.Attr) {
-	f.locked(func() { attr = f.attr() })
+	f.locked(func() { attr = either(f.lease == 0 && f.known.Change > 0, f.known, f.attr()) })
 	return attr
 }
 
@@ -230,6 +235,10 @@ func (f *modelFile) PlaceAt(_ context.Context, p []byte, off int64) (int, error)
 }
 
 func (f *modelFile) AppendContext(_ context.Context, p []byte, found func(int64)) (int, error) {
+	if f.repeats && time.Now().UnixNano()%4 == 0 {
+		f.delay(7)
+		return 0, hooks.ErrResized
+	}
 	f.exclusively(false, func() {
 		f.unlocked(func() { found(int64(len(f.data()))) })
 		f.put(uint64(len(f.data())), p)

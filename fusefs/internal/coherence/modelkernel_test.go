@@ -14,9 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/distrifs/distrifs/client"
-	"github.com/distrifs/distrifs/fusefs/internal/backend"
 	"github.com/distrifs/distrifs/fusefs/internal/procfs"
-	"github.com/distrifs/distrifs/proto"
 )
 
 // modelKernel is the kernel's side of one regular file: its size, attribute version, pages and page
@@ -37,7 +35,7 @@ type modelKernel struct {
 	started  uint32
 
 	helping, hidesCallers bool // see LookUp
-	refreshing, touching  atomic.Bool
+	refreshing, touching  atomic.Int32
 
 	size              uint64
 	version           uint64 // attr_version
@@ -73,6 +71,8 @@ type thread struct {
 	outsideRead bool
 	splices     bool // in place of read
 	maps        bool // it uses only a mapping
+	stats       bool // it is in stat(2)
+	locks       bool // it has the inode's lock
 }
 
 func (k *modelKernel) newThread() *thread {
@@ -443,8 +443,8 @@ func (k *modelKernel) checkAppendOffset() error {
 
 func (k *modelKernel) lockInode(t *thread) (unlock func()) {
 	k.sleep(t, procfs.Blocked, func() bool { return !k.inodeLocked })
-	k.inodeLocked = true
-	return func() { k.inodeLocked = false }
+	k.inodeLocked, t.locks = true, true
+	return func() { k.inodeLocked, t.locks = false, false }
 }
 
 // seekEnd is fuse_file_llseek.
@@ -665,128 +665,6 @@ func (k *modelKernel) ExpireEntry(uint64, string) bool {
 	return false
 }
 
-func (k *modelKernel) InRead(id, _ uint32) (a procfs.Answer) {
-	k.locked(func() {
-		if t := k.threads[id]; t != nil {
-			a = either(t.outsideRead, procfs.No, procfs.Yes)
-		}
-	})
-	return a
-}
-
-func (k *modelKernel) Reads(id uint32) procfs.Answer { return k.InRead(id, 0) }
-
-// Refresh is statx with AT_STATX_FORCE_SYNC.
-func (k *modelKernel) Refresh(uint32, proto.InodeID) <-chan struct{} {
-	return k.startHelper(&k.refreshing, func(t *thread) {
-		k.askForAttrs(t, nil, func(r *Request, attr *client.Attr) (time.Duration, bool) { return 0, k.tracker.ReplyRefresh(r, attr) })
-	})
-}
-
-// Touch is utimensat.
-func (k *modelKernel) Touch(uint32, proto.InodeID) <-chan struct{} {
-	return k.startHelper(&k.touching, func(t *thread) {
-		k.changeUnderLock(t, false, func(r *Request, attr *client.Attr) bool {
-			_, ok := k.tracker.ReplyTouch(r, attr)
-			return ok
-		})
-	})
-}
-
-// startHelper returns nil if the helper has a job.
-func (k *modelKernel) startHelper(busy *atomic.Bool, job func(*thread)) <-chan struct{} {
-	if !busy.CompareAndSwap(false, true) {
-		return nil
-	}
-	done := make(chan struct{})
-	go k.locked(func() {
-		defer close(done)
-		defer busy.Store(false)
-		t := k.newProgram(false)
-		t.outsideRead = true
-		k.preempt(t)
-		job(t)
-		t.activity = asleep
-	})
-	return done
-}
-
-// LookUp is fuse_iget. The helper does one job at a time, and /proc may hide it too.
-func (k *modelKernel) LookUp(context.Context, proto.InodeID, bool) (size uint64, _ error) {
-	returned := make(chan struct{})
-	defer close(returned)
-	k.locked(func() {
-		k.until(func() bool { return !k.helping })
-		k.helping = true
-		t := k.newProgram(k.hidesCallers && k.seed%4 < 2)
-		k.askForAttrs(t, nil, func(r *Request, attr *client.Attr) (time.Duration, bool) {
-			r.Returned = returned
-			_, ttl := k.tracker.ReplyEntry(r, FromLookup, backend.Entry{}, attr)
-			return ttl, true
-		})
-		size, k.helping, t.activity = k.size, false, asleep
-	})
-	return size, nil
-}
-
-func (k *modelKernel) CopiesNoPage(id uint32, unannounced bool) (a procfs.Answer) {
-	k.locked(func() {
-		if t := k.threads[id]; t != nil {
-			a = either(t.maps || unannounced && !t.outsideRead && !t.splices, procfs.Yes, procfs.No)
-		}
-	})
-	return a
-}
-
-func (k *modelKernel) InSplice(id uint32) (a procfs.Answer) {
-	k.locked(func() {
-		if t := k.threads[id]; t != nil {
-			a = either(t.splices, procfs.Yes, procfs.No)
-		}
-	})
-	return a
-}
-
-// Cached is statx with AT_STATX_DONT_SYNC.
-func (k *modelKernel) Cached(id uint32, _ proto.InodeID) (size uint64, known bool) {
-	k.locked(func() { size, known = k.size, k.threads[id] != nil })
-	k.delay(6)
-	return size, known
-}
-
-func (k *modelKernel) Using(_ string, _ uint32, among ...uint32) (ids []uint32) {
-	k.delay(5)
-	k.locked(func() {
-		for id, t := range k.threads {
-			if t.id != 0 && t.activity != asleep && (len(among) == 0 || slices.Contains(among, id)) {
-				ids = append(ids, id)
-			}
-		}
-	})
-	slices.Sort(ids)
-	return ids
-}
-
-func (k *modelKernel) InFlight(request uint64) (is bool) {
-	k.locked(func() { is = k.inFlight[request] })
-	return is
-}
-
-func (k *modelKernel) Activity(id uint32) (a procfs.Activity) {
-	k.locked(func() {
-		if a = asleep; k.threads[id] != nil {
-			a = k.threads[id].activity
-		}
-	})
-	return a
-}
-
-func (*modelKernel) Buffers(uint32) int                       { return 1 }
-func (*modelKernel) Visible(id uint32) bool                   { return id != 0 }
-func (*modelKernel) InRestartableLookup(uint32) procfs.Answer { return procfs.Unknown }
-func (*modelKernel) InRename(uint32) procfs.Answer            { return procfs.Unknown }
-func (*modelKernel) ForgetEntry(uint64, string)               {}
-func (*modelKernel) WillBlock(uint64)                         {}
-func (*modelKernel) TakeBuffer(uint64) *client.Piece          { return nil }
-
-func (k *modelKernel) Notifier(id uint32) procfs.Activity { return k.Activity(id) }
+func (*modelKernel) ForgetEntry(uint64, string)      {}
+func (*modelKernel) WillBlock(uint64)                {}
+func (*modelKernel) TakeBuffer(uint64) *client.Piece { return nil }

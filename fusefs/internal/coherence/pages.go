@@ -54,7 +54,9 @@ type pageState struct {
 	lastWrite *reply     // the last WRITE, until a READ has waited for it; may be nil
 	lastEnd   uint64     // the size that its thread raises the kernel's to
 	writer    uint32     // the thread that has last announced a buffered write
+	refresher uint32     // the one whose descriptor the helper has last used
 	short     *shortRead // changes of the size wait for it; may be nil
+	exposure  exposure
 
 	// See mappings.go and deferred.go.
 	acquiring  chan struct{} // slots; see maxAcquiring
@@ -100,6 +102,9 @@ type pageRequest struct {
 
 	// When a READ began to fetch its data: the clock, and the size that the kernel may have had.
 	admittedAt, expected uint64
+
+	// outdated reports whether a READ that has found the end should fetch its data again.
+	outdated func(end uint64) bool
 }
 
 func (r *pageRequest) locksPages() bool { return r.end > r.start && r.phase < phaseDirect }
@@ -247,7 +252,14 @@ func (s *Tracker) Read(ctx *Request, h *Handle, in *fuse.ReadIn, buf []byte) (in
 			s.nodes.setPhase(r, phaseQueued)
 			err = s.ownPages(ctx, r)
 		default:
-			return n, s.finishRead(ctx, h, r, n, lease)
+			r.outdated = func(end uint64) bool {
+				return attempt < maxFetches && (h.file.Generation() != lease || h.file.Attr().Size > end)
+			}
+			if err = s.finishRead(ctx, h, r, n, lease); err != errFetchAgain {
+				return n, err
+			}
+			s.nodes.setPhase(r, phaseQueued)
+			err = nil
 		}
 		if err != nil {
 			return 0, err

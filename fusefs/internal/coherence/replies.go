@@ -42,6 +42,9 @@ type reply struct {
 	request uint64
 	applied atomic.Bool
 
+	// unlocked, if set, is whenUnlocked for a hidden caller that holds the inode's lock.
+	unlocked func() <-chan struct{}
+
 	// Its cacheable entries. The handler appends to the lists until the reply is sent.
 	dir   proto.InodeID
 	at    time.Time

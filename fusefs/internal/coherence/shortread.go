@@ -2,6 +2,7 @@ package coherence
 
 import (
 	"context"
+	"errors"
 	"math"
 	"runtime"
 	"slices"
@@ -16,10 +17,10 @@ import (
 // A READ can find that a file ends below the kernel's size, and readers would then see the padding. So the
 // mount looks at that size, and has a helper process ask for the attributes if it is too large (lowerSize).
 //
-// If that fails, only the short count is left. It lowers the size only if the inode's attr_version has not
-// changed since the kernel issued the READ (fuse_read_update_size). Notifications, writes and other short
-// counts all change it. A buffered write that extends the file cancels the count too, and can begin at
-// any moment. So beside such a writer the READ fails.
+// If that fails, a page fault can still get the page (exposure.go). Otherwise only the short count is left. It
+// lowers the size only if the inode's attr_version has not changed since the kernel issued the READ
+// (fuse_read_update_size). Notifications, writes and other short counts all change it. A buffered write that
+// extends the file cancels the count too, and can begin at any moment. So beside such a writer the READ fails.
 //
 // A READ locks its pages before it is issued. So it is known to be newer than a change if one of
 // its pages has been dropped since, or was locked by another READ. Such pages are settled. Any
@@ -35,7 +36,10 @@ import (
 // own offset. SEEK_END would return that size, so the READ lets the GETATTRs in progress go first. It
 // cannot know of one that the kernel has yet to send.
 
-var errTruncated = proto.E(proto.Interrupted, "read", "", "another client truncated the file during the read")
+var (
+	errTruncated  = proto.E(proto.Interrupted, "read", "", "another client truncated the file during the read")
+	errFetchAgain = errors.New("the data of the READ is outdated")
+)
 
 // retryPatience bounds the waits for a READ that may never come. A later one fails again.
 const retryPatience = 250 * time.Millisecond
@@ -161,39 +165,63 @@ func (s *Tracker) reachedEnd(ctx *Request, r *pageRequest, end uint64) error {
 	if !below {
 		return nil
 	}
-	s.file(r.node).awaitQueries(ctx, r)
-	s.awaitUnapplied(ctx, r.node)
-	size, seenAt := s.file(r.node).lowerSize(ctx, r, end)
-	repeatable := size > end && s.threads.InRead(ctx.Thread, s.Inode(r.node).Slot()) == procfs.Yes
-	var sent *notification
-	refused := false
-	s.afterShortReads(r.node, r, func(n *nodeState) {
-		tooLarge := size > end
-		if size == unknownSize {
-			tooLarge = repeatable && end < n.likelySize
-		}
-		if refused = tooLarge && p.buffering > 0 && n.noSec; refused {
-			return
-		}
+	return s.file(r.node).endBelowSize(ctx, r, end)
+}
+
+// endBelowSize handles a READ whose padding the kernel's size may cover.
+func (f cachedFile) endBelowSize(ctx *Request, r *pageRequest, end uint64) error {
+	p, size, seenAt, fits := r.pages, uint64(0), uint64(1), false
+	accept := func(n *nodeState) {
 		p.short = &shortRead{reply: &reply{thread: ctx.Thread, request: ctx.Number}, end: end}
-		fits := size <= end && n.notifiedAt <= seenAt && !p.growth.mayExceed(end, seenAt) && p.extending == 0 && s.leases.CacheTTL() == 0
-		disturbed := tooLarge && repeatable && s.fragileCounts && p.settledAt != s.nodes.bumps
-		if fits || p.settled.overlaps(&r.span) && p.lastWrite == nil && !disturbed || end >= n.maxSize {
-			n.noteSize(min(n.maxSize, end))
-			n.expectSize(min(n.likelySize, end))
-			n.maxSize, n.written = min(n.maxSize, end), 0
-			n.addTail(tail{end, r.admittedAt, true})
-			s.nodes.cancelReplies(n)
-		} else {
-			p.short.failed, sent = r, s.nodes.beginNotification(n)
+		n.noteSize(min(n.maxSize, end))
+		n.expectSize(min(n.likelySize, end))
+		n.maxSize, n.written = min(n.maxSize, end), 0
+		n.addTail(tail{end, r.admittedAt, true})
+		f.nodes.cancelReplies(n)
+	}
+	f.awaitQueries(ctx, r)
+	f.awaitUnapplied(ctx, f.node)
+	for attempt := 0; attempt < maxRefreshes && size <= end && seenAt > 0; attempt++ {
+		size, seenAt = f.lowerSize(ctx, r, end)
+		f.afterShortReads(f.node, r, func(n *nodeState) {
+			if fits = size <= end && n.notifiedAt <= seenAt && f.leases.CacheTTL() == 0; fits {
+				accept(n)
+			}
+		})
+		if fits {
+			return nil
+		}
+	}
+	if r.outdated(end) {
+		return errFetchAgain
+	}
+
+	repeatable := size > end && f.threads.InRead(ctx.Thread, f.Inode(f.node).Slot()) == procfs.Yes
+	tooLarge := func(n *nodeState) bool {
+		return size > end && (size != unknownSize || repeatable && end < n.likelySize)
+	}
+	mayCancel := func(n *nodeState) bool { return tooLarge(n) && p.buffering > 0 && n.noSec } // a buffered write may
+	f.afterShortReads(f.node, r, func(n *nodeState) {
+		disturbed := tooLarge(n) && repeatable && f.fragileCounts && p.settledAt != f.nodes.bumps
+		if fits = !mayCancel(n) && (p.settled.overlaps(&r.span) && p.lastWrite == nil && !disturbed || end >= n.maxSize); fits {
+			accept(n)
+		}
+	})
+	if fits || !repeatable && f.expose(ctx, r, end) {
+		return nil
+	}
+
+	var sent *notification
+	f.afterShortReads(f.node, r, func(n *nodeState) {
+		if !mayCancel(n) {
+			p.short = &shortRead{reply: &reply{thread: ctx.Thread, request: ctx.Number}, failed: r, end: end}
+			sent = f.nodes.beginNotification(n)
 		}
 	})
 	if sent != nil {
-		s.awaitLastWrite(ctx, r.node)
-		s.file(r.node).awaitCertain(ctx)
-		s.settlePages(ctx, r, sent)
-	} else if !refused {
-		return nil
+		f.awaitLastWrite(ctx, f.node)
+		f.awaitCertain(ctx)
+		f.settlePages(ctx, r, sent)
 	}
 	return errTruncated
 }
@@ -215,34 +243,46 @@ func (f cachedFile) checkDoubtedSize(ctx *Request, end uint64) {
 const (
 	unknownSize  = math.MaxUint64
 	maxRefreshes = 4
+	maxFetches   = 16
 )
 
 // lowerSize has the kernel ask for the size if its own is beyond end. It returns the kernel's size or
-// unknownSize, and the clock before it looked, or 0 if a write may yet raise it beyond end. Once the helper has
-// started, it waits only briefly, because that may be waiting for this READ.
+// unknownSize, and the clock before it looked, or 0 if a write or a notification may yet raise it beyond end.
+// Once the helper has started, it waits only briefly, because that may be waiting for this READ.
 func (f cachedFile) lowerSize(ctx *Request, r *pageRequest, end uint64) (size, seenAt uint64) {
 	ino, p, attempts := f.Inode(f.node), r.pages, 0
 	var asked <-chan struct{}
+	var wroteAt uint64
 	began := f.now()
 	f.kernel.WillBlock(ctx.Number)
 	f.poll(ctx, func() bool {
-		if syncx.IsClosed(asked) { // a notification may have cancelled the reply
+		rising, undone := false, false
+		f.nodes.with(f.node, func(*nodeState) {
+			rising, undone, wroteAt = p.lastWrite != nil && p.lastEnd > end, p.wroteAt != wroteAt, p.wroteAt
+		})
+		if asked != nil && (undone || syncx.IsClosed(asked)) { // a notification may have cancelled the reply
 			asked, attempts = nil, attempts+1
 		}
-		futile, threads := attempts == maxRefreshes || f.now().Sub(began) > retryPatience, []uint32{ctx.Thread}
+		futile, threads := attempts == maxRefreshes || f.now().Sub(began) > retryPatience || r.outdated(end), []uint32{ctx.Thread}
+		if rising {
+			f.awaitLastWrite(ctx, f.node)
+		}
 		f.nodes.with(f.node, func(*nodeState) {
-			futile = futile || p.short != nil && p.short.failed != nil || p.buffersWrite()
+			rising = p.lastWrite != nil && p.lastEnd > end
+			futile = futile || rising || p.short != nil && p.short.failed != nil || p.buffersWrite()
 			threads = append(threads, p.writer) // a mapping can outlast its descriptor
-			if size, seenAt = unknownSize, f.nodes.clock.Load(); p.lastWrite != nil && p.lastEnd > end {
-				seenAt = 0
-			}
+			size, seenAt = unknownSize, f.nodes.clock.Load()
 		})
+		if rising || !f.awaitNotifications(ctx, f.node) {
+			seenAt = 0
+		}
 		for _, thread := range threads {
 			if cached, known := f.sizes.Cached(thread, ino); known {
 				if size = cached; size <= end || futile {
 					return true
 				}
 				if asked == nil {
+					f.nodes.with(f.node, func(*nodeState) { p.refresher = thread })
 					if asked = f.sizes.Refresh(thread, ino); asked != nil && attempts == 0 {
 						began = f.now()
 					}
@@ -257,10 +297,12 @@ func (f cachedFile) lowerSize(ctx *Request, r *pageRequest, end uint64) (size, s
 
 // ReplyRefresh precedes the reply to the GETATTR of Sizes.Refresh, which must not be cacheable. Unlike
 // ReplyAttr it waits for no page. It returns false if the reply must be an error, because the size is not lower.
+// The kernel ignores the reply if its size changes from now on, so that reveals no tail.
 func (s *Tracker) ReplyRefresh(ctx *Request, attr *client.Attr) (lowers bool) {
-	node := s.Node(attr.Inode)
-	s.afterShortReads(node, nil, func(n *nodeState) { lowers = attr.Size < n.maxSize })
-	if ctx.leased, ctx.refreshes = true, true; lowers { // by the READ
+	node, thread := s.Node(attr.Inode), uint32(0)
+	s.afterShortReads(node, nil, func(*nodeState) { thread = s.nodes.pagesOf(node).refresher })
+	size, known := s.sizes.Cached(thread, attr.Inode)
+	if ctx.leased, ctx.refreshes, lowers = true, true, known && attr.Size < size; lowers { // by the READ
 		s.report(ctx, node, attr)
 	}
 	return lowers
@@ -291,17 +333,23 @@ func (s *Tracker) QuerySize(ctx *Request, h *Handle) (end func()) {
 // awaitQueries holds a READ back until no request for the size is in progress. It gives way to a recall,
 // a drop of pages and a failed READ, which may be waiting for it and have cancelled those requests.
 func (f cachedFile) awaitQueries(ctx *Request, r *pageRequest) {
-	over := func() bool {
+	f.pollBriefly(ctx, func() bool {
 		f.nodes.mu.Lock()
 		defer f.nodes.mu.Unlock()
 		p := r.pages
-		return len(p.queries) == 0 || f.nodes.revoked[f.node] > 0 || p.growth != nil || p.extending > 0 || p.short != nil && p.short.failed != nil
+		return len(p.queries) <= p.exposure.held || f.nodes.revoked[f.node] > 0 || p.growth != nil || p.extending > 0 || p.short != nil && p.short.failed != nil
+	})
+}
+
+// pollBriefly is poll for what may be waiting for the caller.
+func (s *Tracker) pollBriefly(ctx *Request, done func() bool) bool {
+	if done() {
+		return true
 	}
-	if !over() {
-		limited, cancel := context.WithTimeout(ctx, retryPatience)
-		defer cancel()
-		f.poll(limited, over)
-	}
+	s.kernel.WillBlock(ctx.Number)
+	limited, cancel := context.WithTimeout(ctx, retryPatience)
+	defer cancel()
+	return s.poll(limited, done)
 }
 
 // awaitLastWrite waits until the last WRITE's thread has changed attr_version, unless it sleeps for a
@@ -313,6 +361,9 @@ func (s *Tracker) awaitLastWrite(ctx context.Context, node uint64) {
 		return
 	}
 	s.poll(ctx, func() bool { return last.applied.Load() || !s.kernel.InFlight(last.request) })
+	if last.unlocked != nil && !waitFor(ctx, last.unlocked(), lockPatience) && !s.file(node).seeking() {
+		return // nothing shows whether it sleeps
+	}
 	if !last.applied.Load() && s.threads.Visible(last.thread) {
 		first, sleeps := s.threads.Activity(last.thread), false
 		s.poll(ctx, func() bool {
@@ -357,14 +408,8 @@ func (s *Tracker) notifications(node uint64) (count int, asleep bool) {
 // awaitNotifications waits until those being sent have changed the size and attr_version. They may
 // not end before the caller's request does, but they sleep only after that change.
 func (s *Tracker) awaitNotifications(ctx *Request, node uint64) bool {
-	asleep := func() bool {
+	return s.pollBriefly(ctx, func() bool {
 		_, asleep := s.notifications(node)
 		return asleep
-	}
-	if asleep() {
-		return true
-	}
-	limited, cancel := context.WithTimeout(ctx, retryPatience)
-	defer cancel()
-	return s.poll(limited, asleep)
+	})
 }

@@ -92,7 +92,7 @@ func TestShortCountsAfterIgnoredAttributes(t *testing.T) { // G5
 		f.resizeElsewhere(100)
 		f.stat()
 		first, _ := f.nodes.beginPages(f.request(9), spanOf(f.id, 0, kernelPage), phaseReading, nil)
-		first.expected = 3 * page
+		first.expected, first.outdated = 3*page, func(uint64) bool { return false }
 		f.notify(f.id, -1, 0)
 		f.readPage(page, unix.EINTR)
 		f.readPage(page, 0)

@@ -140,9 +140,8 @@ func (s *Tracker) clearForWrite(ctx *Request, r *pageRequest) error {
 			s.notify(w.node, int64(from), int64(w.end-from))
 		}
 	}
-	if size := w.covered.end; !w.buffered && size > 0 && size < w.end { // an append to a truncated file
-		onPage = waitOnPage
-		s.nodes.with(w.node, func(n *nodeState) { n.addTail(tail{size, s.nodes.clock.Add(1), n.pages.read}) })
+	if s.file(w.node).beginTurn(ctx, r); w.isMoved() {
+		s.nodes.with(w.node, func(n *nodeState) { n.addTail(tail{w.covered.end, s.nodes.clock.Add(1), true}) })
 	}
 	if w.buffered {
 		onPage = skipOnPage
@@ -165,14 +164,14 @@ func (s *Tracker) clearForWrite(ctx *Request, r *pageRequest) error {
 		if gap, spoils = w.gap, w.gap.start < w.gap.end && s.mayZero(r.pages); spoils && !found && !r.pages.read {
 			spoils, r.pages.unraised = false, w.end
 		}
-		if found || spoils {
+		if found || spoils || w.excludes {
 			r.pages.extending++
 		}
 	})
-	if !found && !spoils {
+	if !found && !spoils && !w.excludes {
 		return nil
 	}
-	if spoils && !w.buffered {
+	if (spoils || w.isMoved() || w.excludes) && !w.buffered {
 		onPage = waitOnPage
 	}
 	defer s.nodes.with(w.node, func(n *nodeState) {
@@ -184,6 +183,11 @@ func (s *Tracker) clearForWrite(ctx *Request, r *pageRequest) error {
 		s.withdrawWrite(ctx, w.node)
 		if err := s.file(w.node).clearTails(ctx, w.end, spoils, onPage, drop); err != nil {
 			return err
+		}
+		if w.excludes {
+			if err := s.file(w.node).awaitUsers(ctx, true, onPage); err != nil {
+				return err
+			}
 		}
 		if spoils {
 			g, file := &growth{size: min(w.end, w.file.Attr().Size)}, s.file(w.node)

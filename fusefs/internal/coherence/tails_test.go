@@ -263,7 +263,7 @@ func TestAppendMayFollowATruncationDuringAGrowth(t *testing.T) {
 	withSharedFile(t, func(f *fixture, page uint64) {
 		f.kernel.before = func(off int64) {
 			if off == int64(4*page-1) { // the size is raised
-				f.kernel.before = nil
+				f.kernel.before, f.cached = nil, 4*page
 				f.resizeElsewhere(2 * page)
 				f.ReplyRefresh(f.request(8), new(f.file.attr))
 			}

@@ -40,6 +40,7 @@ type Threads interface {
 	Buffers(thread uint32) int
 	CopiesNoPage(thread uint32, unannounced bool) procfs.Answer
 	InSplice(thread uint32) procfs.Answer
+	InLockingCall(thread uint32) procfs.Answer
 	InRename(thread uint32) procfs.Answer
 	InRestartableLookup(thread uint32) procfs.Answer
 	Using(device string, inode uint32, among ...uint32) []uint32

@@ -72,7 +72,15 @@ func (f cachedFile) decideTurns(size uint64) (taken bool) {
 func (f cachedFile) admitReader(ctx *Request, size uint64) {
 	queues := f.decideTurns(size) && f.threads.Reads(ctx.Thread) == procfs.Yes // lseek has the lock
 	var touched <-chan struct{}
-	var waits, raising bool
+	var waits, raising, padded, held bool
+	hold := func(p *pageState, is bool) {
+		if is && !held {
+			p.exposure.held++
+		} else if held && !is {
+			p.exposure.held--
+		}
+		held = is
+	}
 	touches, began, writer := 0, f.now(), uint32(0)
 	admit := func() (admitted bool) {
 		admitted, waits = true, false
@@ -87,7 +95,9 @@ func (f cachedFile) admitReader(ctx *Request, size uint64) {
 			if waits {
 				p.turns.enqueue(ctx)
 			}
-			if admitted = !waits && p.sizeIsSteady(); admitted && p.readers > 0 && ctx.Thread != 0 {
+			padded = p.mayShowPadding()
+			admitted = !waits && !padded && p.sizeIsSteady()
+			if hold(p, !admitted && !waits); admitted && p.readers > 0 && ctx.Thread != 0 {
 				p.addUser(ctx, false)
 				p.turns.writing = p.turns.writing && !queues
 			}
@@ -97,7 +107,7 @@ func (f cachedFile) admitReader(ctx *Request, size uint64) {
 		})
 		return admitted
 	}
-	admitted := f.poll(ctx, func() bool {
+	await := func() bool {
 		if admit() {
 			return true
 		}
@@ -107,14 +117,27 @@ func (f cachedFile) admitReader(ctx *Request, size uint64) {
 		if ctx.finish, ctx.leased = nil, false; waits && touched == nil { // the reader's descriptor may be on a read-only mount
 			touched = f.sizes.Touch([]uint32{ctx.Thread, writer}[touches%2], f.Inode(f.node))
 		}
+		if padded {
+			f.awaitLastWrite(ctx, f.node)
+		}
 		if touched == nil || !waitFor(ctx, touched, pollBackoff.Max) {
 			return false
 		}
 		touched, touches = nil, touches+1
 		return admit()
-	})
+	}
+	admitted := f.poll(ctx, await)
+	for !admitted && padded && ctx.Err() == nil { // a drop may wait for the servers
+		admitted = f.poll(ctx, await)
+	}
 	if !admitted {
-		f.nodes.with(f.node, func(n *nodeState) { delete(n.pages.turns.readers, ctx) })
+		f.nodes.with(f.node, func(n *nodeState) {
+			hold(n.pages, false)
+			delete(n.pages.turns.readers, ctx)
+		})
+	}
+	if padded {
+		ctx.SizeError = errTruncated
 	}
 	if raising { // a READ would have to fail while the writer waits for its page
 		f.kernel.WillBlock(ctx.Number)

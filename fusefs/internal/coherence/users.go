@@ -151,6 +151,10 @@ func (f cachedFile) searchUsers(always bool) {
 // sleeps for a page may be waiting for the caller, so onPage decides: nil waits on, errSkip leaves the
 // thread, and another error ends the wait.
 func (f cachedFile) awaitUsers(ctx *Request, all bool, onPage func(cuts bool) error) error {
+	return f.awaitEach(ctx, all, func(_ *user, cuts bool) error { return onPage(cuts) })
+}
+
+func (f cachedFile) awaitEach(ctx *Request, all bool, onPage func(u *user, cuts bool) error) error {
 	var users []*user
 	f.nodes.with(f.node, func(*nodeState) {
 		p := f.nodes.pagesOf(f.node)
@@ -166,7 +170,7 @@ func (f cachedFile) awaitUsers(ctx *Request, all bool, onPage func(cuts bool) er
 			if done {
 				u.done.Store(true)
 			} else if sleeps {
-				err = onPage(cuts)
+				err = onPage(u, cuts)
 			}
 			return done || err != nil
 		}) {
@@ -177,6 +181,17 @@ func (f cachedFile) awaitUsers(ctx *Request, all bool, onPage func(cuts bool) er
 		}
 	}
 	return nil
+}
+
+// awaitCopiers waits until no user copies from the file's pages. It fails if one of them sleeps for a page.
+func (f cachedFile) awaitCopiers(ctx *Request) error {
+	anonymous := &Request{Context: ctx.Context, Number: ctx.Number} // the caller is one of them
+	return f.awaitEach(anonymous, true, func(u *user, _ bool) error {
+		if f.threads.CopiesNoPage(u.thread, u.unannounced) == procfs.Yes || f.threads.InLockingCall(u.thread) == procfs.Yes {
+			return errSkip
+		}
+		return errOnPage
+	})
 }
 
 // sample reports whether a user has moved on, or sleeps for a page. It keeps its first sample in first.

@@ -46,8 +46,9 @@ type write struct {
 	gap      span                   // what it adds to the size, if that may end within a page; see tails.go. Guarded by nodeTable.mu
 	adds     span                   // what its reply adds to likelySize. Guarded by nodeTable.mu
 	appends  bool                   // the descriptor has O_APPEND
+	excludes bool                   // readers, until its thread returns; see exposure.go
 	buffered bool                   // it goes through the page cache
-	spares   []mapped.Range         // what the earlier WRITEs of a write-back cover
+	spares   []mapped.Range         // what a write-back must not undo. Guarded by nodeTable.mu
 	earlier  []*write               // what a write-back waits for
 	hurry    chan struct{}          // asks for an early reply; nil if there can be none. Guarded by nodeTable.mu
 	done     chan struct{}
@@ -216,9 +217,11 @@ func (s *Tracker) endWrite(ctx *Request, h *Handle, r *pageRequest, err error) e
 // READs wait for that reply, and a drop may wait for them.
 func (s *Tracker) withdrawWrite(ctx *Request, node uint64) (announced bool) {
 	s.nodes.with(node, func(*nodeState) {
-		last := s.nodes.pagesOf(node).lastWrite
+		p := s.nodes.pagesOf(node)
+		last := p.lastWrite
 		if announced = last != nil && last.request == ctx.Number; announced {
 			last.applied.Store(true)
+			p.lastWrite, p.settled = nil, span{}
 		}
 	})
 	return announced

@@ -70,7 +70,7 @@ func TestQuestionsOnCalls(t *testing.T) {
 		}
 	}
 	threads := NewThreads(slog.Default())
-	for i, got := range []Answer{threads.InClose(0), threads.InChown(0), threads.InRename(0), threads.OpensHandle(0), threads.CopiesNoPage(0, true), threads.InRead(0, 1), threads.IsUmount(0), threads.Dying(0)} {
+	for i, got := range []Answer{threads.InClose(0), threads.InChown(0), threads.InLockingCall(0), threads.InRename(0), threads.OpensHandle(0), threads.CopiesNoPage(0, true), threads.InRead(0, 1), threads.IsUmount(0), threads.Dying(0)} {
 		if got != Unknown {
 			t.Errorf("question %d about an outsider: %v", i, got)
 		}

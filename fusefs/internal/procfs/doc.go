@@ -34,8 +34,8 @@
 //     fault, which an error would turn into SIGBUS. That matters only where OpenFile does not help.
 //   - [Threads.Reads]. With Unknown, a read takes no turn with buffered writes, and either may fail with EINTR
 //     beside another mount's resize.
-//   - [Threads.CopiesNoPage]. With Unknown, a buffered write may fail with EINTR beside a page fault. A wrong Yes
-//     would let a read end in zeros.
+//   - [Threads.CopiesNoPage] and [Threads.InLockingCall]. With Unknown, a buffered write may fail with EINTR beside a
+//     page fault, and that with SIGBUS beside an append. A wrong Yes would let a read end in zeros.
 //   - [Threads.InSplice]. Unknown is taken for a page fault. FAULT: the splice can then read zeros beside a resize.
 //   - [Threads.WriteFlags]. Asked only if RWF_APPEND or RWF_NOAPPEND would move a write. With unknown
 //     flags, a write that may be an append and would overwrite data fails once.

@@ -83,7 +83,13 @@ var readCalls = []int{
 
 // droppingCalls only drop pages or write them back. No call of a 32-bit program that reads an open file has
 // one of these numbers.
-var droppingCalls = []int{unix.SYS_OPENAT, unix.SYS_FSTAT, unix.SYS_STATX, unix.SYS_MSYNC, unix.SYS_MUNMAP}
+var droppingCalls = append([]int{unix.SYS_OPENAT, unix.SYS_STATX, unix.SYS_MSYNC, unix.SYS_MUNMAP}, legacyQueryCalls...)
+
+// lockingCalls take an inode's lock, and copy from no file. The same holds for their numbers.
+var lockingCalls = []int{
+	unix.SYS_WRITE, unix.SYS_PWRITE64, unix.SYS_WRITEV, unix.SYS_PWRITEV, unix.SYS_PWRITEV2, unix.SYS_LINKAT,
+	unix.SYS_UTIMENSAT, unix.SYS_FTRUNCATE, unix.SYS_FALLOCATE, unix.SYS_FSYNC, unix.SYS_FDATASYNC, unix.SYS_LSEEK,
+}
 
 // queryCalls read a file or its attributes, and have a descriptor as their first argument.
 var queryCalls = append([]int{

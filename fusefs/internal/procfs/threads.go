@@ -114,6 +114,11 @@ func (t Threads) CopiesNoPage(thread uint32, unannounced bool) Answer {
 	return copiesNoPage(text, unannounced)
 }
 
+// InLockingCall tells whether a thread is in write(2), ftruncate(2) or a call like them.
+func (t Threads) InLockingCall(thread uint32) Answer {
+	return isOneOf(t.calls.awaitCall(thread), lockingCalls...)
+}
+
 // InSplice tells whether a thread is in sendfile(2) or splice(2).
 func (t Threads) InSplice(thread uint32) Answer {
 	return isOneOf(t.calls.awaitCall(thread), unix.SYS_SENDFILE, unix.SYS_SPLICE)

@@ -10,18 +10,25 @@ import (
 
 const touchLinger = 5 * time.Second // starting the process costs as much as a thousand requests
 
+// Getters is how many jobs of Stat can run at once. One may sleep for a page whose READ waits for the next.
+const Getters = 4
+
 // Toucher has a helper for each kind of job, because one may wait for a caller that waits for another. A nil
 // Toucher does nothing.
 type Toucher struct {
-	device         string
-	setter, getter helper
-	finder         finder
+	device  string
+	setter  helper
+	getters [Getters]helper
+	finder  finder
 }
 
 // NewToucher takes the mount's device, such as "0:57".
 func NewToucher(device string) *Toucher {
 	t := &Toucher{device: device}
-	t.setter.linger, t.getter.linger, t.finder.linger = touchLinger, touchLinger, touchLinger
+	t.setter.linger, t.finder.linger = touchLinger, touchLinger
+	for i := range t.getters {
+		t.getters[i].linger = touchLinger
+	}
 	return t
 }
 
@@ -29,7 +36,9 @@ func NewToucher(device string) *Toucher {
 func (t *Toucher) Close() {
 	if t != nil {
 		t.setter.close()
-		t.getter.close()
+		for i := range t.getters {
+			t.getters[i].close()
+		}
 		t.finder.close()
 	}
 }
@@ -45,10 +54,10 @@ func (t *Toucher) Touch(thread uint32, fd int, number uint64) (done <-chan struc
 
 // Stat is like Touch, but causes a GETATTR.
 func (t *Toucher) Stat(thread uint32, fd int, number uint64) (done <-chan struct{}) {
-	if t == nil {
-		return nil
+	for i := 0; t != nil && i < Getters && done == nil; i++ {
+		done = t.getters[i].begin(job{jobStat, t.device, thread, fd, number})
 	}
-	return t.getter.begin(job{jobStat, t.device, thread, fd, number})
+	return done
 }
 
 func (h *helper) begin(j job) <-chan struct{} {
@@ -67,7 +76,15 @@ func (h *helper) begin(j job) <-chan struct{} {
 
 // Touches reports whether a request comes from Touch or Stat. The mount must change nothing for it.
 func (t *Toucher) Touches(thread uint32) bool {
-	return t != nil && thread != 0 && (thread == t.setter.pid.Load() || thread == t.getter.pid.Load())
+	if t == nil || thread == 0 {
+		return false
+	}
+	for i := range t.getters {
+		if thread == t.getters[i].pid.Load() {
+			return true
+		}
+	}
+	return thread == t.setter.pid.Load()
 }
 
 // touch asks only for the access time, so inotify shows it as a read.

@@ -1,0 +1,64 @@
+package coherence
+
+// A direct write raises the kernel's size to its end, even if another client has truncated the file before or
+// since. Its thread first drops its pages, so a READ of one of them can neither wait for that nor lower the size.
+//
+// So read(2) and such a write take turns: the write waits for the readers, and later readers for its thread. A
+// page fault cannot be held back, but a mapping shows the padding anyway. Its READ therefore exposes the page:
+// it succeeds while nobody copies from the file, and read(2) waits until the page is dropped again.
+
+// exposure is guarded by nodeTable.mu.
+type exposure struct {
+	checking int    // READs that look for readers
+	stale    uint64 // pageState.stale after the last one that found none
+	excludes bool   // pageState.lastWrite has taken such a turn
+	held     int    // readers that wait for these, or for a change of the size
+}
+
+// mayShowPadding reports whether a read(2) that began now could find a padded page below the kernel's size.
+func (p *pageState) mayShowPadding() bool {
+	return p.readers > 0 && (p.exposure.checking > 0 || p.dropped < p.exposure.stale || p.exposure.excludes && p.lastWrite != nil)
+}
+
+// isMoved reports whether a direct WRITE is an append that has gone to a lower offset than the kernel's.
+func (w *write) isMoved() bool { return !w.buffered && w.covered.end > 0 && w.covered.end < w.end }
+
+// beginTurn decides whether a WRITE takes a turn, and lets the waiting readers go first. A file of whole pages
+// needs none, because it has no padding.
+func (f cachedFile) beginTurn(ctx *Request, r *pageRequest) {
+	w, extends := r.write, false
+	f.nodes.with(f.node, func(*nodeState) { extends = r.pages.readers > 0 && (w.gap.start < w.gap.end || w.isMoved()) })
+	if w.excludes = extends && !w.buffered && (w.isMoved() || !f.leases.Private(f.Inode(f.node))); !w.excludes {
+		return
+	}
+	f.withdrawWrite(ctx, f.node)
+	f.pollBriefly(ctx, func() (gone bool) {
+		f.nodes.with(f.node, func(*nodeState) { gone = r.pages.exposure.held == 0 })
+		return gone
+	})
+}
+
+// expose reports whether a READ may succeed although the kernel's size may exceed the end that it has found.
+func (f cachedFile) expose(ctx *Request, r *pageRequest, end uint64) (exposed bool) {
+	p := r.pages
+	f.nodes.with(f.node, func(*nodeState) {
+		p.exposure.checking++
+		exposed = !p.spliced && f.threads.Visible(ctx.Thread) // those would begin unannounced
+	})
+	if exposed {
+		f.searchUsers(false)
+		exposed = f.awaitCopiers(ctx) == nil
+	}
+	f.nodes.with(f.node, func(n *nodeState) {
+		if p.exposure.checking--; exposed {
+			p.exposure.stale = p.stale + 1
+			n.noteSize(end)
+			n.addTail(tail{end, r.admittedAt, true})
+			f.nodes.cancelReplies(n) // the count may take effect
+		}
+	})
+	if exposed {
+		f.dropLater(f.node)
+	}
+	return exposed
+}
