@@ -85,6 +85,9 @@ func (m *Manager) ReportFailure(ctx context.Context, req *pb.ReportChainFailureR
 	}
 	err = m.detach(ctx, busy, func(ctx context.Context) (err error) {
 		defer unlock()
+		if len(f.suspects) == 0 && m.cfg.Nodes.Good(c) == len(c.Chain) { // the writer has only met a planned change
+			defer m.BeginChange(c.ID)()
+		}
 		c, err = m.recoverChain(ctx, c, f, outdated)
 		return err
 	})

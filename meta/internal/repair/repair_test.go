@@ -153,6 +153,25 @@ func TestMeter(t *testing.T) {
 	}
 }
 
+// A writer reports a chain whose addresses a planned change has hidden. Nothing has failed.
+func TestAReportWithoutSuspectsIsNotUnderReplication(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := nodetest.New(t, 3)
+		chunk, s := c.AddChunk(100, 1, 2, 3), newScheduler(c, never)
+		c.Intercept(func(_ proto.NodeID, cmd *pb.NodeCommand) proto.Kind {
+			if census, _ := s.Census(t.Context()); census.UnderReplicated+census.Missing > 0 {
+				t.Errorf("the chunk is under-replicated during %v", cmd)
+			}
+			return proto.OK
+		})
+		report := &pb.ReportChainFailureRequest{Chunk: uint64(chunk.ID), Version: uint64(chunk.Version)}
+		at, err := s.cfg.Chains.ReportFailure(t.Context(), report, "test", func(*state.State, proto.InodeID) proto.Kind { return proto.OK })
+		if err != nil || at.Version <= report.Version {
+			t.Errorf("the chain is %v (%v)", at, err)
+		}
+	})
+}
+
 // Replicas adopt a version after it is logged. The census holds that against a chunk only if the
 // change was not planned, or has ended without them.
 func TestPlannedChangesAreNotUnderReplication(t *testing.T) {
