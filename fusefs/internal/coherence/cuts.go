@@ -83,7 +83,7 @@ func (t *nodeTable) noteUser(ctx *Request, id uint64, attr *client.Attr) (cutter
 	_, revealsTail := p.tailBelow(attr.Size)
 	revealsTail = revealsTail && !ctx.refreshes
 	needsSize := ctx.sizeOnly || ctx.refreshes || ctx.Returned != nil
-	besideWrite := p.wroteAt > ctx.began || p.buffersWrite() || n.keepsReadersOut() && attr.Size < n.likelySize && !needsSize
+	besideWrite := p.wroteAt > ctx.began || p.mayRiseBeyond(attr.Size) || p.buffersWrite() || n.keepsReadersOut() && attr.Size < n.likelySize && !needsSize
 	overtakes := attr.Size < n.likelySize && n.certain != nil && !n.certain.applied.Load()
 	if cancel = n.isOpen() && n.truncations == 0 && !ctx.certain && (revealsTail || overtakes || n.access == accessOf(attr) && (besideWrite || attr.Change < n.change)); cancel {
 		if ctx.Thread != 0 {
@@ -103,6 +103,9 @@ func (t *nodeTable) noteUser(ctx *Request, id uint64, attr *client.Attr) (cutter
 	}
 	return p.addUser(ctx, true), false
 }
+
+// mayRiseBeyond reports whether the thread of the last WRITE may yet give the kernel a larger size.
+func (p *pageState) mayRiseBeyond(size uint64) bool { return p.lastWrite != nil && p.lastEnd > size }
 
 // buffersWrite reports whether a buffered WRITE is in progress.
 func (p *pageState) buffersWrite() bool {

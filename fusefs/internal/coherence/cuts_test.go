@@ -112,3 +112,18 @@ func TestATruncationDoesNotGrowOverASleepingCut(t *testing.T) {
 		f.want("longer", f.AwaitCuts(f.request(writeThread), f.id, 150), unix.EINTR)
 	})
 }
+
+// The writer would raise the size over the tail, and the caller of stat would then zero the next append. G5
+func TestSmallerSizeIsCancelledWhileAWriterSleeps(t *testing.T) {
+	for name, writer := range map[string]procfs.Activity{"for a page": procfs.OnPage, "for an unknown cause": procfs.Asleep} {
+		withSharedFile(t, func(f *fixture, page uint64) {
+			f.writeBy(writeThread, 3*page, "record", fuse.WRITE_LOCKOWNER, 0)
+			f.activity = func(thread uint32) procfs.Activity { return either(thread == writeThread, writer, procfs.Idle) }
+			f.resizeElsewhere(100)
+			f.stat()
+			if _, cuts := f.nodes.tailBelow(f.id, page); cuts {
+				t.Errorf("the writer sleeps %s, and the kernel gets the smaller size", name)
+			}
+		})
+	}
+}

@@ -1,5 +1,7 @@
 package coherence
 
+import "time"
+
 // A direct write raises the kernel's size to its end, even if another client has truncated the file before or
 // since. Its thread first drops its pages, so a READ of one of them can neither wait for that nor lower the size.
 //
@@ -9,11 +11,15 @@ package coherence
 
 // exposure is guarded by nodeTable.mu.
 type exposure struct {
-	checking int    // READs that look for readers
-	stale    uint64 // pageState.stale after the last one that found none
-	excludes bool   // pageState.lastWrite has taken such a turn
-	held     int    // readers that wait for these, or for a change of the size
+	checking int       // READs that look for readers
+	stale    uint64    // pageState.stale after the last one that found none
+	excludes bool      // readers wait for pageState.lastWrite
+	held     int       // readers that wait for these, or for a change of the size
+	heldAt   time.Time // since when some have
 }
+
+// readerPatience is how long writes may go on while a reader waits. Each change of turns costs a millisecond.
+const readerPatience = 10 * time.Millisecond
 
 // mayShowPadding reports whether a read(2) that began now could find a padded page below the kernel's size.
 func (p *pageState) mayShowPadding() bool {
@@ -26,16 +32,31 @@ func (w *write) isMoved() bool { return !w.buffered && w.covered.end > 0 && w.co
 // beginTurn decides whether a WRITE takes a turn, and lets the waiting readers go first. A file of whole pages
 // needs none, because it has no padding.
 func (f cachedFile) beginTurn(ctx *Request, r *pageRequest) {
-	w, extends := r.write, false
-	f.nodes.with(f.node, func(*nodeState) { extends = r.pages.readers > 0 && (w.gap.start < w.gap.end || w.isMoved()) })
-	if w.excludes = extends && !w.buffered && (w.isMoved() || !f.leases.Private(f.Inode(f.node))); !w.excludes {
+	w := r.write
+	f.nodes.with(f.node, func(*nodeState) {
+		w.excludes = !w.buffered && r.pages.readers > 0 && (w.gap.start < w.gap.end || w.isMoved())
+	})
+	if !w.excludes {
 		return
 	}
 	f.withdrawWrite(ctx, f.node)
 	f.pollBriefly(ctx, func() (gone bool) {
-		f.nodes.with(f.node, func(*nodeState) { gone = r.pages.exposure.held == 0 })
+		f.nodes.with(f.node, func(*nodeState) {
+			gone = r.pages.exposure.held == 0 || !w.isMoved() && f.now().Sub(r.pages.exposure.heldAt) < readerPatience
+		})
 		return gone
 	})
+}
+
+// whenReturned is whenUnlocked for a WRITE that readers wait for. Otherwise it returns nil.
+func (f cachedFile) whenReturned(last *reply) (unlocked <-chan struct{}) {
+	f.nodes.with(f.node, func(n *nodeState) {
+		if last.unlocked == nil && n.pages.exposure.excludes && !f.weakExpiry {
+			last.unlocked = f.whenUnlocked()
+		}
+		unlocked = last.unlocked
+	})
+	return unlocked
 }
 
 // expose reports whether a READ may succeed although the kernel's size may exceed the end that it has found.

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"os"
 	"slices"
-	"sync"
 	"sync/atomic"
 
 	"github.com/distrifs/distrifs/client"
@@ -427,9 +426,7 @@ func (s *Tracker) wrote(ctx *Request, w span, own *pageRequest) {
 		if n.pages.wroteAt = n.notifiedAt; n.pages.readers > 0 {
 			n.pages.lastWrite, n.pages.lastEnd = &reply{thread: ctx.Thread, request: ctx.Number}, w.end
 			if n.pages.exposure.excludes = own != nil && own.write.excludes; n.pages.exposure.excludes {
-				if n.pages.expect(w.end); s.hidden(ctx) && !s.weakExpiry {
-					n.pages.lastWrite.unlocked = sync.OnceValue(s.file(w.node).whenUnlocked)
-				}
+				n.pages.expect(w.end)
 			}
 		}
 	})

@@ -56,6 +56,7 @@ type scenario struct {
 	appends      bool // local writes have O_APPEND
 	rotates      bool // a further program appends here throughout, and all other changes are truncations
 	hiddenWriter bool // that program alone is hidden
+	private      bool // see modelFile
 	reopens      bool // the file is open only during each read or store
 	lateCuts     bool // see modelKernel
 	lateFault    bool // nobody reads, and the mapping is first used after a few changes; see lateWriters
@@ -115,6 +116,8 @@ func TestKernelModel(t *testing.T) {
 		"rotation, shared":   {truncations: true, rotates: true, mapping: true, shared: true},
 		"rotation, hidden":   {truncations: true, rotates: true, mapping: true, hidden: true, rareSeeds: []uint64{248}},
 		"rotation, mixed":    {truncations: true, rotates: true, mapping: true, hiddenWriter: true},
+		"rotation, private":  {truncations: true, rotates: true, mapping: true, private: true},
+		"rotation, late":     {truncations: true, rotates: true, mapping: true, lateCuts: true, rareSeeds: []uint64{1218}},
 		"rotation, sendfile": {truncations: true, rotates: true, splicers: 1},
 		"leaves whole pages": {truncations: true, localWrites: true, mapping: true, lostLeases: true, shared: true, wholePages: 10},
 	} {
@@ -165,7 +168,7 @@ func newModel(t *testing.T, s scenario, seed uint64) *model {
 func newModelOf(t *testing.T, s scenario, seed uint64, initial []byte) *model {
 	sched := &schedule{seed: seed}
 	sched.changed.L = &sched.mu
-	file := &modelFile{schedule: sched, t: t, history: [][]byte{initial}, shared: s.shared, resumes: s.resumes, chmods: s.chmods, denials: s.denials, repeats: s.rotates}
+	file := &modelFile{schedule: sched, t: t, history: [][]byte{initial}, shared: s.shared, resumes: s.resumes, chmods: s.chmods, denials: s.denials, repeats: s.rotates, private: s.private}
 	k := &modelKernel{
 		schedule: sched, file: file, zeroesOnWriteBack: !s.oldKernel, lateCuts: s.lateCuts || s.hidden, lateWriters: s.lateFault, hidesCallers: s.hidden, size: uint64(len(initial)), mtime: 1, maxSize: max(maxModelSize, uint64(len(initial))),
 		threads: map[uint32]*thread{}, inFlight: map[uint64]bool{}, pages: map[uint64]*page{},

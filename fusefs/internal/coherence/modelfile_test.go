@@ -29,6 +29,7 @@ type modelFile struct {
 	resumes bool // the master answers reads between the loss of a lease and the Welcome
 	chmods  bool // see scenario
 	denials bool // a recall overtakes some grants
+	private bool // the other client has the file open only for each change
 	repeats bool // some writes find another size than they expect
 	inPlace bool // the file is too large for a history of its contents, and does not grow
 
@@ -192,7 +193,7 @@ func (f *modelFile) OwnPages(context.Context, proto.InodeID) error {
 	return nil
 }
 
-func (f *modelFile) Private(proto.InodeID) bool { return false }
+func (f *modelFile) Private(proto.InodeID) bool { return f.private }
 
 func (f *modelFile) Generation() (lease client.LeaseGeneration) {
 	f.locked(func() { lease = f.lease })

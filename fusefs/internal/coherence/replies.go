@@ -42,8 +42,7 @@ type reply struct {
 	request uint64
 	applied atomic.Bool
 
-	// unlocked, if set, is whenUnlocked for a hidden caller that holds the inode's lock.
-	unlocked func() <-chan struct{}
+	unlocked <-chan struct{} // see whenReturned; may be nil. Guarded by nodeTable.mu
 
 	// Its cacheable entries. The handler appends to the lists until the reply is sent.
 	dir   proto.InodeID

@@ -258,7 +258,7 @@ func (f cachedFile) lowerSize(ctx *Request, r *pageRequest, end uint64) (size, s
 	f.poll(ctx, func() bool {
 		rising, undone := false, false
 		f.nodes.with(f.node, func(*nodeState) {
-			rising, undone, wroteAt = p.lastWrite != nil && p.lastEnd > end, p.wroteAt != wroteAt, p.wroteAt
+			rising, undone, wroteAt = p.mayRiseBeyond(end), p.wroteAt != wroteAt, p.wroteAt
 		})
 		if asked != nil && (undone || syncx.IsClosed(asked)) { // a notification may have cancelled the reply
 			asked, attempts = nil, attempts+1
@@ -268,7 +268,7 @@ func (f cachedFile) lowerSize(ctx *Request, r *pageRequest, end uint64) (size, s
 			f.awaitLastWrite(ctx, f.node)
 		}
 		f.nodes.with(f.node, func(*nodeState) {
-			rising = p.lastWrite != nil && p.lastEnd > end
+			rising = p.mayRiseBeyond(end)
 			futile = futile || rising || p.short != nil && p.short.failed != nil || p.buffersWrite()
 			threads = append(threads, p.writer) // a mapping can outlast its descriptor
 			size, seenAt = unknownSize, f.nodes.clock.Load()
@@ -361,25 +361,38 @@ func (s *Tracker) awaitLastWrite(ctx context.Context, node uint64) {
 		return
 	}
 	s.poll(ctx, func() bool { return last.applied.Load() || !s.kernel.InFlight(last.request) })
-	if last.unlocked != nil && !waitFor(ctx, last.unlocked(), lockPatience) && !s.file(node).seeking() {
-		return // nothing shows whether it sleeps
-	}
-	if !last.applied.Load() && s.threads.Visible(last.thread) {
-		first, sleeps := s.threads.Activity(last.thread), false
-		s.poll(ctx, func() bool {
-			now := s.threads.Activity(last.thread)
-			sleeps = now.WaitsForPage() == procfs.Yes
-			return sleeps || last.applied.Load() || now.ProgressedSince(first) == procfs.Yes
-		})
-		if sleeps {
-			return
-		}
+	if !last.applied.Load() && s.file(node).maySleep(ctx, last) {
+		return
 	}
 	s.nodes.with(node, func(*nodeState) {
 		if p := s.nodes.pagesOf(node); p.lastWrite == last {
 			p.lastWrite, p.settled = nil, span{} // a READ in flight may be older than its change
 		}
 	})
+}
+
+// maySleep waits until the thread of a WRITE that has its reply has returned, or may sleep for a page. A thread
+// that sleeps may be in a later call, which only the inode's lock shows.
+func (f cachedFile) maySleep(ctx context.Context, last *reply) bool {
+	var now procfs.Activity
+	if f.threads.Visible(last.thread) {
+		first := f.threads.Activity(last.thread)
+		f.poll(ctx, func() bool {
+			now = f.threads.Activity(last.thread)
+			return last.applied.Load() || now.ProgressedSince(first) == procfs.Yes
+		})
+		if now.Blocked() != procfs.Yes {
+			return false
+		}
+	}
+	unlocked := f.whenReturned(last)
+	if unlocked == nil {
+		return now.Blocked() == procfs.Yes && now.WaitsForPage() != procfs.No && !f.seeking()
+	}
+	if now.WaitsForPage() != procfs.Yes {
+		waitFor(ctx, unlocked, lockPatience)
+	}
+	return !syncx.IsClosed(unlocked) && !f.seeking()
 }
 
 // endLastWrite is called for a thread's later request. nodeTable.mu is held.

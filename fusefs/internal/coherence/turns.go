@@ -71,11 +71,18 @@ func (f cachedFile) decideTurns(size uint64) (taken bool) {
 // changes. It gives up its lease for that, because both may wait for a recall.
 func (f cachedFile) admitReader(ctx *Request, size uint64) {
 	queues := f.decideTurns(size) && f.threads.Reads(ctx.Thread) == procfs.Yes // lseek has the lock
+	f.nodes.with(f.node, func(n *nodeState) {
+		n.pages.endLastWrite(ctx.Thread)
+		// A truncation may have followed a write that took no turn.
+		n.pages.exposure.excludes = n.pages.exposure.excludes || n.pages.mayRiseBeyond(size)
+	})
 	var touched <-chan struct{}
-	var waits, raising, padded, held bool
+	var waits, padded, held bool
 	hold := func(p *pageState, is bool) {
 		if is && !held {
-			p.exposure.held++
+			if p.exposure.held++; p.exposure.held == 1 {
+				p.exposure.heldAt = f.now()
+			}
 		} else if held && !is {
 			p.exposure.held--
 		}
@@ -101,7 +108,7 @@ func (f cachedFile) admitReader(ctx *Request, size uint64) {
 				p.addUser(ctx, false)
 				p.turns.writing = p.turns.writing && !queues
 			}
-			if raising = p.lastWrite != nil && p.lastEnd > size; admitted {
+			if admitted {
 				delete(p.turns.readers, ctx)
 			}
 		})
@@ -120,10 +127,9 @@ func (f cachedFile) admitReader(ctx *Request, size uint64) {
 		if padded {
 			f.awaitLastWrite(ctx, f.node)
 		}
-		if touched == nil || !waitFor(ctx, touched, pollBackoff.Max) {
-			return false
+		if touched != nil && waitFor(ctx, touched, pollBackoff.Max) {
+			touched, touches = nil, touches+1
 		}
-		touched, touches = nil, touches+1
 		return admit()
 	}
 	admitted := f.poll(ctx, await)
@@ -138,10 +144,6 @@ func (f cachedFile) admitReader(ctx *Request, size uint64) {
 	}
 	if padded {
 		ctx.SizeError = errTruncated
-	}
-	if raising { // a READ would have to fail while the writer waits for its page
-		f.kernel.WillBlock(ctx.Number)
-		f.awaitLastWrite(ctx, f.node)
 	}
 }
 

@@ -22,6 +22,7 @@ var (
 	Running = Activity{state: 'R'} // or waiting for a processor
 	Blocked = Activity{state: 'D', onPage: No}
 	OnPage  = Activity{state: 'D', onPage: Yes}
+	Asleep  = Activity{state: 'D'} // and /proc does not say for what
 )
 
 // Idle tells whether the thread is gone, stopped or in an interruptible sleep. It is then not applying
