@@ -4,6 +4,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
@@ -126,4 +127,20 @@ func TestSmallerSizeIsCancelledWhileAWriterSleeps(t *testing.T) {
 			}
 		})
 	}
+}
+
+// Nothing shows that the caller is in lseek, and has the lock for which the writer's next call sleeps.
+func TestAQueryDoesNotWaitForGoodForAWriter(t *testing.T) {
+	withSharedFile(t, func(f *fixture, page uint64) {
+		f.writeBy(writeThread, 3*page, "record", fuse.WRITE_LOCKOWNER, 0)
+		f.activity = func(thread uint32) procfs.Activity { return either(thread == writeThread, procfs.Asleep, procfs.Idle) }
+		f.resizeElsewhere(100)
+		f.kernel.dirLock <- struct{}{}
+		seek, began := f.request(statThread), time.Now()
+		defer f.QuerySize(seek, f.h)()
+		if f.ReplyAttr(seek, new(f.file.attr)); seek.SizeError != nil || time.Since(began) > 2*writerPatience {
+			t.Errorf("%v after %v", seek.SizeError, time.Since(began))
+		}
+		<-f.kernel.dirLock
+	})
 }

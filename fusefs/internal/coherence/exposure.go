@@ -21,9 +21,18 @@ type exposure struct {
 // readerPatience is how long writes may go on while a reader waits. Each change of turns costs a millisecond.
 const readerPatience = 10 * time.Millisecond
 
-// mayShowPadding reports whether a read(2) that began now could find a padded page below the kernel's size.
-func (p *pageState) mayShowPadding() bool {
-	return p.readers > 0 && (p.exposure.checking > 0 || p.dropped < p.exposure.stale || p.exposure.excludes && p.lastWrite != nil)
+// writerPatience is how long a reader waits for a write's thread. That only prevents errors, and the reader may be
+// an lseek that has the inode's lock.
+const writerPatience = time.Second
+
+// isExposed reports whether a read(2) that began now could find a padded page below the kernel's size.
+func (p *pageState) isExposed() bool {
+	return p.readers > 0 && (p.exposure.checking > 0 || p.dropped < p.exposure.stale)
+}
+
+// isWritersTurn reports whether such a read could meet a write that has yet to raise the size.
+func (p *pageState) isWritersTurn() bool {
+	return p.readers > 0 && p.exposure.excludes && p.lastWrite != nil
 }
 
 // isMoved reports whether a direct WRITE is an append that has gone to a lower offset than the kernel's.

@@ -49,7 +49,9 @@ func (f cachedFile) seeking() bool {
 			threads = append(threads, q.Thread)
 		}
 	})
-	return slices.ContainsFunc(threads, func(thread uint32) bool { return f.threads.InRead(thread, f.Inode(f.node).Slot()) == procfs.No })
+	return slices.ContainsFunc(threads, func(thread uint32) bool { // InRead cannot say No of a program in the lowest 4 GiB
+		return f.threads.InRead(thread, f.Inode(f.node).Slot()) == procfs.No || f.threads.InLockingCall(thread) == procfs.Yes
+	})
 }
 
 // locksFile reports whether the caller of a request holds the lock of its node. So does that of most WRITEs.

@@ -386,13 +386,13 @@ func (f cachedFile) maySleep(ctx context.Context, last *reply) bool {
 		}
 	}
 	unlocked := f.whenReturned(last)
-	if unlocked == nil {
-		return now.Blocked() == procfs.Yes && now.WaitsForPage() != procfs.No && !f.seeking()
+	if unlocked == nil && now.Blocked() != procfs.Yes || f.seeking() {
+		return false
 	}
-	if now.WaitsForPage() != procfs.Yes {
+	if unlocked != nil && now.WaitsForPage() != procfs.Yes {
 		waitFor(ctx, unlocked, lockPatience)
 	}
-	return !syncx.IsClosed(unlocked) && !f.seeking()
+	return !syncx.IsClosed(unlocked) && now.WaitsForPage() != procfs.No
 }
 
 // endLastWrite is called for a thread's later request. nodeTable.mu is held.

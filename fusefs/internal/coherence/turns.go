@@ -77,7 +77,7 @@ func (f cachedFile) admitReader(ctx *Request, size uint64) {
 		n.pages.exposure.excludes = n.pages.exposure.excludes || n.pages.mayRiseBeyond(size)
 	})
 	var touched <-chan struct{}
-	var waits, padded, held bool
+	var waits, padded, rising, held bool
 	hold := func(p *pageState, is bool) {
 		if is && !held {
 			if p.exposure.held++; p.exposure.held == 1 {
@@ -102,8 +102,8 @@ func (f cachedFile) admitReader(ctx *Request, size uint64) {
 			if waits {
 				p.turns.enqueue(ctx)
 			}
-			padded = p.mayShowPadding()
-			admitted = !waits && !padded && p.sizeIsSteady()
+			padded, rising = p.isExposed(), p.isWritersTurn() && f.now().Sub(began) < writerPatience
+			admitted = !waits && !padded && !rising && p.sizeIsSteady()
 			if hold(p, !admitted && !waits); admitted && p.readers > 0 && ctx.Thread != 0 {
 				p.addUser(ctx, false)
 				p.turns.writing = p.turns.writing && !queues
@@ -124,7 +124,7 @@ func (f cachedFile) admitReader(ctx *Request, size uint64) {
 		if ctx.finish, ctx.leased = nil, false; waits && touched == nil { // the reader's descriptor may be on a read-only mount
 			touched = f.sizes.Touch([]uint32{ctx.Thread, writer}[touches%2], f.Inode(f.node))
 		}
-		if padded {
+		if rising {
 			f.awaitLastWrite(ctx, f.node)
 		}
 		if touched != nil && waitFor(ctx, touched, pollBackoff.Max) {
