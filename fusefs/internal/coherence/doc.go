@@ -23,8 +23,8 @@
 //   - The kernel keeps an old mtime only within one lease, and no program sees it (mtime.go).
 //   - A buffered write waits for the threads that would zero its page, or is refused (cuts.go).
 //   - In a shared file with a partial page, read(2) and buffered writes take turns (turns.go).
-//   - So do read(2) and direct writes that extend it. Only a mapping gets a page whose padding the kernel's
-//     size may cover (exposure.go).
+//   - In any file with one, so do read(2) and extending direct writes. Only a mapping gets a page whose padding
+//     the kernel's size may cover (exposure.go).
 //   - A READ that ends below the kernel's size is repeated until its count lowers that (shortread.go).
 //   - No page with older data outlasts a WRITE, and no write-back undoes one (writes.go).
 //   - A page that may be dirty has a base or the exclusive lease (mappings.go).
