@@ -64,6 +64,7 @@ type dirLock struct {
 	held     bool            // it is for the present ones
 	recent   bool            // a path walk in progress may have begun before the grant
 	blocked  time.Time       // since when a step waits for another host or for pages; zero if none does
+	overdue  bool            // since then, a call has taken that for a deadlock
 	err      error           // of the last attempt
 	changed  chan struct{}   // nil unless a request waits
 
@@ -194,6 +195,7 @@ func (s *fileSystem) look(d *dirLock) {
 		if !d.blocked.IsZero() { // the new holders have not waited yet
 			d.blocked = time.Now()
 		}
+		d.overdue = false
 		d.announce()
 		s.pollIn(d, firstPoll)
 	}
@@ -233,7 +235,7 @@ func (d *dirLock) unlocked(blocking bool, fn func()) {
 	d.mu.Unlock()
 	fn()
 	d.mu.Lock()
-	d.blocked = time.Time{}
+	d.blocked, d.overdue = time.Time{}, false
 }
 
 // mirror releases and takes the master's lock until it matches the local ones.

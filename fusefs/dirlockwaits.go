@@ -148,7 +148,7 @@ func (s *fileSystem) find(ctx *call, cred client.Cred, at backend.Entry) (client
 	switch {
 	case proto.KindOf(err) == proto.Stale:
 		s.dirLocks.noteRestart(ctx.Thread())
-	case busy != errDirBusy && missing:
+	case busy != errDirBusy && missing, busy == errDeadlock && !s.caches.MayHaveEntry(at):
 		return attr, cmp.Or(busy, err)
 	case busy != errDirBusy:
 	case (repeats || !s.caches.MayHaveEntry(at)) && s.restartCall(ctx, ifByPath, s.above(ctx.node)...):
@@ -281,7 +281,7 @@ func (s *fileSystem) awaitDirLock(ctx *call, d *dirLock, how use, thread uint32)
 			began = cmp.Or(began, time.Now())
 			since = began
 		}
-		blocked := !since.IsZero()
+		blocked, overdue := !since.IsZero(), d.overdue
 		ready := known && d.held && !(blocked && how&unhurried != 0) // that can wait for stale pages to go
 		if ready && how&(unhurried|byPath) != 0 {
 			d.recent = false
@@ -292,6 +292,8 @@ func (s *fileSystem) awaitDirLock(ctx *call, d *dirLock, how use, thread uint32)
 			return err
 		case !wanted: // it was released just now
 			return nil
+		case blocked && overdue && how&(byPath|ifByPath|optional) != 0 && s.holdsOtherLock(thread, d): // its restart may be spent
+			return errDeadlock
 		case (ready && recent || blocked) && s.restartCall(ctx, how, d):
 			return errRestart
 		case ready:
@@ -316,6 +318,9 @@ func (s *fileSystem) awaitDirLock(ctx *call, d *dirLock, how use, thread uint32)
 		case expired && how&unhurried == 0:
 			return s.logRefusal(d, errDirBusy)
 		case expired && s.holdsOtherLock(thread, d):
+			d.mu.Lock()
+			d.overdue = true
+			d.mu.Unlock()
 			return s.logRefusal(d, errDeadlock)
 		case expired:
 			patience = nil

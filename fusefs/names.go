@@ -22,7 +22,8 @@ const decoyTTL = time.Second
 func (s *fileSystem) Lookup(cancel <-chan struct{}, in *fuse.InHeader, name string, out *fuse.EntryOut) fuse.Status {
 	ctx := s.begin(cancel, in)
 	defer ctx.end()
-	if err := s.resumeCall(ctx); err != nil {
+	// A failed revalidation would only drop its dentry. The call's request below the directory fails instead.
+	if err := s.resumeCall(ctx); err != nil && err != errDeadlock {
 		return s.status(err)
 	}
 	var attr client.Attr

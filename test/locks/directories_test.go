@@ -408,12 +408,13 @@ func TestDeadlockOfDirectoryLocksEndsInAnError(t *testing.T) {
 	testsize.Timers(t)
 	t.Parallel()
 	h := newHosts(t, nil)
-	h.Shell(h.a.Path, ": >file; sync .")
+	h.Shell(h.a.Path, ": >file; : >db/old; sync .")
 	a := h.run(h.a, "exec 8<db 9<file; flock 8; ls db; pause; flock 9").paused()
-	b := h.run(h.b, "exec 8<db 9<file; flock 9; flock 8; mkdir db/x")
+	// With the root's attributes cached, the call waits in the revalidation of db, whose error the kernel swallows.
+	b := h.run(h.b, "exec 8<db 9<file; flock 9; flock 8; stat . db >/dev/null; mkdir db/x || cat db/old || : >db/y")
 	h.listed(2, 1)
 	a.resume().Must()
-	if out, err := b.Wait(cluster.JobLimit); err == nil || !strings.Contains(out, "deadlock") {
+	if out, err := b.Wait(cluster.JobLimit); err == nil || strings.Count(out, "deadlock") != 3 {
 		t.Errorf("%v: %s", err, out)
 	}
 }
