@@ -169,8 +169,9 @@ func TestLimitsOfAMount(t *testing.T) {
 	slowed("ops", "for i in $(seq 20); do test ! -e missing$i; done")
 	tool(t, c, 0, ": read 1.0 KiB/s\n", "sessions", "limit", sessionOf(t, c, a), "--read", "1K", "--write", "0", "--ops", "none")
 
-	// The reader holds the locks of its pages for minutes, and the other mount's write needs those.
-	c.Shell(b.Path, "head -c 2M /dev/urandom >shared")
+	// The reader holds the locks of its pages for minutes, and the other mount's write needs those. The limits
+	// yield to recalls and to a recovery, so each reader has more to read than it can finish meanwhile.
+	c.Shell(b.Path, "head -c 2M /dev/urandom >shared; truncate -s 1T shared")
 	reader := c.Command("/", "cksum", a.Path+"/shared")
 	waiting := func(name string) {
 		untilLine(t, c, []string{"trace", a.Path}, `unfinished .* read %s/%s +the read limit$`, a.Path, name)
@@ -197,7 +198,8 @@ func TestLimitsOfAMount(t *testing.T) {
 	}
 	a.Crash()
 	c.FailOver(cluster.TransferLeader)()
-	second := c.Command("/", "cksum", a.Path+"/file")
+	stop := filepath.Join(t.TempDir(), "stop")
+	second := c.Command(a.Path, "sh", "-ec", `until [ -e "$0" ]; do dd if=file of=/dev/null bs=1M iflag=direct status=none; done`, stop)
 	waiting("file")
 	untilLine(t, c, []string{"sessions", "list"}, ` %s .* read 1.0 KiB/s$`, a.Path)
 	var reply struct{ Limits map[string]uint64 }
@@ -205,7 +207,9 @@ func TestLimitsOfAMount(t *testing.T) {
 	if len(reply.Limits) != 3 || reply.Limits["read_bytes"] != 0 {
 		t.Errorf("the limits are %v", reply.Limits)
 	}
+	expect.NoError(t, os.WriteFile(stop, nil, 0o600))
 	second.Must()
+	c.Shell(b.Path, ": >shared")
 	reader.Must()
 	tool(t, c, 0, "changed the limits of session", "events")
 
