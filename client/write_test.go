@@ -57,7 +57,7 @@ func TestHandOverKeepsThePieceAfterAResize(t *testing.T) {
 	onBusyCluster(t, func(t *testing.T, cluster *busyCluster) {
 		f, piece, want := create(t, connect(t, cluster), "/file"), NewPiece(), noise(1, PieceSize)
 		copy(piece.Bytes, want)
-		ctx := context.WithValue(t.Context(), fstypes.ExpectedSize{}, new(int64(1)))
+		ctx := context.WithValue(t.Context(), fstypes.ExpectedSize{}, &fstypes.Sizes{Least: 1, Most: 1})
 		if _, err := f.HandOver(ctx, piece, 0); !errors.Is(err, fstypes.ErrResized) || !bytes.Equal(piece.Bytes, want) {
 			t.Errorf("the piece has %d bytes after %v", len(piece.Bytes), err)
 		}

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"math"
 	"sync"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
@@ -56,7 +57,7 @@ type placement struct {
 // than the client knows, but has no other client's data in the WRITE's range.
 func (p placement) chooseOffset(size int, rangeLease bool) error {
 	s, ctx, h, in := p.ctx.fs, p.ctx, p.h, p.in
-	ctx.expectsSize = false // an earlier attempt's
+	ctx.sizes, ctx.placed = hooks.Sizes{Most: math.MaxInt64}, true
 	at, flagged := s.caches.CheckOffset(in.NodeId, in.Offset), in.Flags&unix.O_APPEND != 0
 	if !flagged && !at.Possible && !at.Unknown {
 		return nil
@@ -78,7 +79,7 @@ func (p placement) chooseOffset(size int, rangeLease bool) error {
 			return p.checkDoubtful()
 		}
 	}
-	ctx.size, ctx.expectsSize = int64(end), true
+	ctx.sizes = hooks.Sizes{Least: int64(end), Most: int64(end)}
 	return nil
 }
 
@@ -185,7 +186,9 @@ func (p placement) run(write func() (int, error)) (n int, err error) {
 	if isDirect(in) && h.doubts.refuse(in, false) {
 		return 0, proto.Interrupted
 	}
-	n, err = write()
+	if n, err = write(); err == nil && !ctx.writesBack {
+		h.noteWritten(in.Offset + uint64(n))
+	}
 	if ctx.doubted != nil {
 		p.moveAppends()
 	}

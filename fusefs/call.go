@@ -44,9 +44,9 @@ type call struct {
 	restarted bool
 
 	// Of a WRITE; see appendflags.go.
-	doubted     *client.Attr // the file as checkDoubtful found it
-	expectsSize bool         // it takes effect only if the file still has this size
-	size        int64
+	doubted *client.Attr // the file as checkDoubtful found it
+	sizes   hooks.Sizes  // it takes effect only if the file has one of these
+	placed  bool         // chooseOffset has set sizes
 
 	mu     sync.Mutex
 	ctx    context.Context // nil until Done
@@ -159,8 +159,8 @@ func (c *call) Value(key any) any {
 	if c.session != nil && c.session.Value(key) != nil {
 		return c.session.Value(key)
 	}
-	if key == (hooks.ExpectedSize{}) && c.expectsSize {
-		return &c.size
+	if key == (hooks.ExpectedSize{}) && c.placed {
+		return &c.sizes
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()

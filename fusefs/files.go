@@ -29,7 +29,8 @@ type fileHandle struct {
 	marks  marks
 	doubts doubts
 
-	incapable atomic.Pointer[incapable] // nil: unknown
+	incapable  atomic.Pointer[incapable] // nil: unknown
+	writtenEnd atomic.Uint64             // the highest so far; see writeparts.go
 
 	calls sync.WaitGroup // whose handlers may outlive their requests; see stalls.go
 

@@ -47,8 +47,10 @@ func (s *fileSystem) beforeWrite(ctx context.Context, h *fileHandle, in *fuse.Wr
 			return err
 		}
 		unprivileged, err := h.file.PrepareWrite(ctx, int64(in.Offset), size, in.Flags&unix.O_APPEND != 0)
-		if err == nil {
-			err = placement{ctx.(*call), h, in}.chooseOffset(size, unprivileged)
+		if at := (placement{ctx.(*call), h, in}); err == nil {
+			if err = at.chooseOffset(size, unprivileged); err == nil {
+				at.checkCut()
+			}
 		}
 		if unprivileged || err != nil {
 			return err

@@ -165,5 +165,8 @@ func (l MountLink) WarmUp(ctx context.Context, f *client.File, req warmup.Reques
 // ExpectedSize is a context key that makes a write depend on the file's size; see fstypes.ExpectedSize.
 type ExpectedSize = fstypes.ExpectedSize
 
+// Sizes is its value.
+type Sizes = fstypes.Sizes
+
 // ErrResized is the error of such a write.
 var ErrResized = fstypes.ErrResized

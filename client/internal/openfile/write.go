@@ -38,7 +38,7 @@ type Write struct {
 	// belongs to the file if any byte was written.
 	Piece *pipeline.Buffer
 
-	size *int64 // see fstypes.ExpectedSize; may be nil
+	size *fstypes.Sizes // see fstypes.ExpectedSize; may be nil
 }
 
 // Write buffers data, and syncs it if the handle's flags say so. A short count comes with an error.
@@ -46,7 +46,7 @@ func (h *Handle) Write(ctx context.Context, w Write) (int, error) {
 	if err := h.CheckWritable("write"); err != nil {
 		return 0, err
 	}
-	w.size, _ = ctx.Value(fstypes.ExpectedSize{}).(*int64)
+	w.size, _ = ctx.Value(fstypes.ExpectedSize{}).(*fstypes.Sizes)
 	n, err := h.write(ctx, w)
 	h.ino.Session.Traffic.Written.Add(uint64(n))
 	if err == nil {
@@ -214,7 +214,7 @@ func (h *Handle) place(ctx context.Context, w Write, pin fstypes.Pin) (off int64
 	}
 	switch {
 	case err != nil:
-	case w.size != nil && *w.size != size:
+	case w.size != nil && (size < w.size.Least || size > w.size.Most):
 		err = fstypes.ErrResized
 	case off < 0:
 		err = i.name().E(proto.Invalid, "write", "negative offset")

@@ -52,7 +52,10 @@ func (f cachedFile) mayContinue(ctx *Request, at span, buffered bool) bool {
 
 // append serves a WRITE that appends.
 func (f cachedFile) append(ctx *Request, h *Handle, r *pageRequest) (n int, err error) {
-	w := r.write
+	w, data := r.write, r.write.data
+	if ctx.Discards {
+		data = nil
+	}
 	found := func(end int64) {
 		// The kernel has copied buffered bytes to where it takes the file to end. They show there if
 		// they fill a page, or if the page was read before.
@@ -65,12 +68,12 @@ func (f cachedFile) append(ctx *Request, h *Handle, r *pageRequest) (n int, err 
 	if last, ok := f.appendPins.LoadAndDelete(w.node); ok {
 		pin.release, pin.since = last.(*appendPin).release, last.(*appendPin).since
 	} else if !continues {
-		return h.file.AppendContext(ctx.Context, w.data, found)
+		return h.file.AppendContext(ctx.Context, data, found)
 	} else if pin.release, err = h.file.PinLease(ctx.Context); err != nil {
 		return 0, err
 	}
 	// A pin can also pass to the next call, so its age is limited: the master ends a session that ignores a recall.
-	if n, err = h.file.AppendPinned(ctx.Context, w.data, found); err != nil || !continues || f.now().Sub(pin.since) > maxReplyWait {
+	if n, err = h.file.AppendPinned(ctx.Context, data, found); err != nil || !continues || f.now().Sub(pin.since) > maxReplyWait {
 		pin.release()
 	} else {
 		f.keepPin(&pin)

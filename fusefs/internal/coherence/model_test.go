@@ -56,6 +56,7 @@ type scenario struct {
 	appends      bool // local writes have O_APPEND
 	rotates      bool // a further program appends here throughout, and all other changes are truncations
 	hiddenWriter bool // that program alone is hidden
+	discards     bool // some of its WRITEs are the rest of a call that a truncation has cut
 	private      bool // see modelFile
 	reopens      bool // the file is open only during each read or store
 	lateCuts     bool // see modelKernel
@@ -118,6 +119,7 @@ func TestKernelModel(t *testing.T) {
 		"rotation, mixed":    {truncations: true, rotates: true, mapping: true, hiddenWriter: true},
 		"rotation, private":  {truncations: true, rotates: true, mapping: true, private: true},
 		"rotation, late":     {truncations: true, rotates: true, mapping: true, lateCuts: true, rareSeeds: []uint64{1218}},
+		"rotation, cut":      {truncations: true, rotates: true, mapping: true, discards: true},
 		"rotation, sendfile": {truncations: true, rotates: true, splicers: 1},
 		"leaves whole pages": {truncations: true, localWrites: true, mapping: true, lostLeases: true, shared: true, wholePages: 10},
 	} {
@@ -481,6 +483,7 @@ func (m *model) appendRecord(t *thread, h *Handle, random *rand.Rand) {
 		if max(m.size, uint64(len(m.file.data()))) > maxModelSize-2*120 {
 			return
 		}
+		t.discarded = m.discards && random.IntN(3) == 0
 		if n, err := m.write(t, h, 0, record); n != len(record) {
 			m.fail("an append stores %d of %d bytes: %v", n, len(record), err)
 		}

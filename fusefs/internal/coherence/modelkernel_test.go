@@ -73,6 +73,7 @@ type thread struct {
 	maps        bool // it uses only a mapping
 	stats       bool // it is in stat(2)
 	locks       bool // it has the inode's lock
+	discarded   bool // its next WRITE
 }
 
 func (k *modelKernel) newThread() *thread {
@@ -463,7 +464,11 @@ func (k *modelKernel) write(t *thread, h *Handle, off uint64, data []byte) (n in
 	}
 	if end := off + uint64(len(data)); h.bypasses {
 		k.invalidate(t, off, end)
-		if k.call(t, func(r *Request) { err = k.serveWrite(r, h, off, data, fuse.WRITE_LOCKOWNER) }); err == nil {
+		k.call(t, func(r *Request) {
+			r.Discards = t.discarded
+			err = k.serveWrite(r, h, off, data, fuse.WRITE_LOCKOWNER)
+		})
+		if err == nil {
 			n = len(data)
 			if k.invalidate(t, off, end); k.lateWriters {
 				k.dawdle(t)

@@ -207,6 +207,10 @@ type Request struct {
 	// called if the write-back then fails.
 	Deferred func()
 
+	// Discards makes a WRITE succeed without storing its data. To the kernel's caches it is then like an append
+	// that another client's truncation has moved.
+	Discards bool
+
 	// Returned is set for the helper of Sizes.LookUp, and closes when it has applied the reply.
 	Returned <-chan struct{}
 

@@ -127,7 +127,7 @@ func (s *Tracker) Write(ctx *Request, h *Handle, in *fuse.WriteIn, data []byte, 
 // writeData follows the descriptor's present flags, which fcntl may have changed.
 func (s *Tracker) writeData(ctx *Request, h *Handle, r *pageRequest, in *fuse.WriteIn) (n int, err error) {
 	w, off, direct := r.write, int64(in.Offset), r.phase == phaseDirect
-	appends := in.Flags&unix.O_APPEND != 0
+	appends := in.Flags&unix.O_APPEND != 0 || ctx.Discards
 	if !appends { // it would wait for a recall that waits for the pin
 		s.file(w.node).unpin(nil)
 	}
@@ -150,6 +150,9 @@ func (s *Tracker) writeData(ctx *Request, h *Handle, r *pageRequest, in *fuse.Wr
 	}
 	if err != nil {
 		return 0, err
+	}
+	if ctx.Discards {
+		n = len(w.data)
 	}
 	if appends && h.file.Attr().Size != w.end {
 		s.dropLater(w.node) // the kernel assumes that the data is at its offset

@@ -27,9 +27,10 @@ type descriptors struct {
 
 // descriptor is zero if it is closed or hidden, or was opened with O_PATH.
 type descriptor struct {
-	number uint64 // st_ino
-	mount  string
-	locks  []Flock // at most one, on the device
+	number   uint64 // st_ino
+	position uint64
+	mount    string
+	locks    []Flock // at most one, on the device
 }
 
 func newDescriptors(device string) descriptors {
@@ -62,6 +63,8 @@ func parseDescriptor(text []byte, device string) (d descriptor) {
 			if flags, _ := strconv.ParseUint(string(value), 8, 64); flags&unix.O_PATH != 0 {
 				return descriptor{}
 			}
+		case "pos":
+			d.position, _ = strconv.ParseUint(string(value), 10, 64)
 		case "mnt_id":
 			d.mount = string(value)
 		case "ino":

@@ -2,6 +2,7 @@ package procfs
 
 import (
 	"bytes"
+	"math"
 	"slices"
 	"strconv"
 	"time"
@@ -30,6 +31,41 @@ func writeFlags(text []byte) (flags uint64, known bool) {
 		return flags, err == nil
 	}
 	return 0, ok && slices.Contains(plainWrites, number)
+}
+
+// WriteOffset returns where the write begins that a thread waits for. That is known only of write(2) and its
+// variants without RWF_APPEND, and not through a stacked filesystem, which may shift the data.
+func (t Threads) WriteOffset(thread uint32, device string, inode uint32) (offset uint64, known bool) {
+	fd, offset, known := writeOffset(t.calls.awaitCallFor(thread, time.Second))
+	if !known {
+		return 0, false
+	}
+	d := parseDescriptor(read(thread, "fdinfo/"+strconv.Itoa(fd)), "")
+	if offset == atPosition {
+		offset = d.position // which moves only when the call returns
+	}
+	mounts, _ := mountsByID(thread)
+	return offset, uint32(d.number) == inode && mounts[d.mount].Device == device
+}
+
+const atPosition = math.MaxUint64
+
+func writeOffset(text []byte) (fd int, offset uint64, known bool) {
+	flags, known := writeFlags(text)
+	fields := bytes.Fields(text)
+	if !known || flags&unix.RWF_APPEND != 0 || len(fields) < 5 {
+		return 0, 0, false
+	}
+	first, err := strconv.ParseUint(string(fields[1]), 0, 31)
+	switch number, _ := programsCall(text); {
+	case err != nil:
+	case number == unix.SYS_WRITE, number == unix.SYS_WRITEV:
+		return int(first), atPosition, true
+	case number == unix.SYS_PWRITE64, number == unix.SYS_PWRITEV, number == unix.SYS_PWRITEV2:
+		offset, err = strconv.ParseUint(string(fields[4]), 0, 64)
+		return int(first), offset, err == nil
+	}
+	return 0, 0, false
 }
 
 // Buffers returns how many buffers the write has that a thread waits for, or 1 if that is unknown.

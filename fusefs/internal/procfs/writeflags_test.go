@@ -27,6 +27,27 @@ func TestWriteFlagsAreKnownOnlyForCallsThatShowThem(t *testing.T) {
 	}
 }
 
+func TestWriteOffsetIsKnownOnlyForPlainWrites(t *testing.T) {
+	for _, c := range []struct {
+		call        int
+		fourth, rwf string
+		offset      uint64
+		known       bool
+	}{
+		{unix.SYS_WRITE, "0x50", "0x10", atPosition, true},
+		{unix.SYS_PWRITE64, "0x50", "0x10", 0x50, true},
+		{unix.SYS_PWRITEV2, "0xffffffffffffffff", "0x0", atPosition, true},
+		{unix.SYS_PWRITEV2, "0x50", "0x10", 0, false}, // RWF_APPEND
+		{unix.SYS_SENDFILE, "0x50", "0x0", 0, false},
+		{unix.SYS_IO_SUBMIT, "0x50", "0x0", 0, false},
+	} {
+		text := fmt.Sprintf("%d 0x3 0x1000 0x1 %s 0x0 %s 0x7ffd0 0x4012ab\n", c.call, c.fourth, c.rwf)
+		if fd, offset, known := writeOffset([]byte(text)); offset != c.offset || known != c.known || known && fd != 3 {
+			t.Errorf("%q: %d, %#x, %v", text, fd, offset, known)
+		}
+	}
+}
+
 func TestFtruncateIsToldFromAWrite(t *testing.T) {
 	const rest = " 0x3 0x1000 0x1 0x0 0x0 0x10 0x7ffd0 "
 	for text, want := range map[string]Answer{
