@@ -83,8 +83,9 @@ func (f cachedFile) expose(ctx *Request, r *pageRequest, end uint64) (exposed bo
 		if p.exposure.checking--; exposed {
 			p.exposure.stale = p.stale + 1
 			n.noteSize(end)
+			n.expectSize(min(n.likelySize, end)) // the count may take effect, and a write-back then zeroes from there
 			n.addTail(tail{end, r.admittedAt, true})
-			f.nodes.cancelReplies(n) // the count may take effect
+			f.nodes.cancelReplies(n)
 		}
 	})
 	if exposed {
