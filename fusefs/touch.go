@@ -76,6 +76,10 @@ func (s kernelSizes) LookUp(ctx context.Context, ino proto.InodeID, rootLocked b
 	return s.toucher.LookUp(ctx, ino, rootLocked)
 }
 
+func (s kernelSizes) AwaitLock(ino proto.InodeID) {
+	s.toucher.AwaitLock(s.caches.Node(ino), ino.Generation())
+}
+
 // answerRefresh answers the GETATTR that Refresh causes.
 func (s *fileSystem) answerRefresh(ctx *call, out *fuse.AttrOut) fuse.Status {
 	attr, err := s.backend.GetAttr(ctx, s.inode(ctx.node))

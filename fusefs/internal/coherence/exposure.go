@@ -60,7 +60,7 @@ func (f cachedFile) beginTurn(ctx *Request, r *pageRequest) {
 // whenReturned is whenUnlocked for a WRITE that readers wait for. Otherwise it returns nil.
 func (f cachedFile) whenReturned(last *reply) (unlocked <-chan struct{}) {
 	f.nodes.with(f.node, func(n *nodeState) {
-		if last.unlocked == nil && n.pages.exposure.excludes && !f.weakExpiry {
+		if last.unlocked == nil && n.pages.exposure.excludes && (!f.weakExpiry || !f.threads.Visible(last.thread)) {
 			last.unlocked = f.whenUnlocked()
 		}
 		unlocked = last.unlocked

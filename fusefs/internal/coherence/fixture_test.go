@@ -149,6 +149,8 @@ func (*fixture) CopiesNoPage(uint32, bool) procfs.Answer       { return procfs.N
 func (*fixture) Reads(uint32) procfs.Answer                    { return procfs.Unknown }
 func (*fixture) InSplice(uint32) procfs.Answer                 { return procfs.No }
 func (*fixture) InLockingCall(uint32) procfs.Answer            { return procfs.No }
+func (*fixture) AwaitLock(proto.InodeID)                       {}
+
 func (*fixture) LookUp(context.Context, proto.InodeID, bool) (uint64, error) {
 	return 0, errors.ErrUnsupported
 }

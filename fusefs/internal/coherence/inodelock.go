@@ -17,12 +17,17 @@ import (
 const lockPatience = 10 * time.Millisecond
 
 // whenUnlocked returns a channel that closes once the lock has been free. An entry notification takes it
-// before it finds that the inode is no directory (fuse_reverse_inval_entry), unless the kernel has weak expiry.
+// before it finds that the inode is no directory (fuse_reverse_inval_entry). With weak expiry it takes a helper,
+// which is slower and needs a writable mount, so most callers then use other evidence.
 func (f cachedFile) whenUnlocked() <-chan struct{} {
 	unlocked := make(chan struct{})
 	go func() {
-		f.kernel.ExpireEntry(f.node, "-")
-		close(unlocked)
+		defer close(unlocked)
+		if f.weakExpiry {
+			f.sizes.AwaitLock(f.Inode(f.node))
+		} else {
+			f.kernel.ExpireEntry(f.node, "-")
+		}
 	}()
 	return unlocked
 }

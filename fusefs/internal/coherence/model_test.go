@@ -67,6 +67,7 @@ type scenario struct {
 	denials      bool // see modelFile
 	splicers     int  // further readers that use sendfile, which takes the page cache even for a direct handle
 	oldKernel    bool // it cannot map direct handles, so visible callers read through the page cache
+	weakExpiry   bool // see modelKernel
 	// wholePages is for how many changes the file keeps whole pages and does not shrink.
 	wholePages int
 	rareSeeds  []uint64 // they have found races that the usual seeds miss
@@ -100,6 +101,7 @@ func TestKernelModel(t *testing.T) {
 		"links, denied":      {truncations: true, localWrites: true, pushes: true, links: true, denials: true},
 		"links, appends":     {truncations: true, localWrites: true, appends: true, mapping: true, lostLeases: true, links: true},
 		"hidden links":       {truncations: true, localWrites: true, mapping: true, pushes: true, links: true, hidden: true, rareSeeds: []uint64{55, 5435}},
+		"hidden links, weak": {truncations: true, localWrites: true, mapping: true, pushes: true, links: true, hidden: true, weakExpiry: true, rareSeeds: []uint64{209, 237}},
 		"chmod":              {truncations: true, mapping: true, chmods: true},
 		"late cuts":          {truncations: true, localWrites: true, mapping: true, shared: true, lateCuts: true, rareSeeds: []uint64{163}},
 		"late fault":         {truncations: true, localWrites: true, mapping: true, lateFault: true},
@@ -117,6 +119,7 @@ func TestKernelModel(t *testing.T) {
 		"rotation, shared":   {truncations: true, rotates: true, mapping: true, shared: true},
 		"rotation, hidden":   {truncations: true, rotates: true, mapping: true, hidden: true, rareSeeds: []uint64{248}},
 		"rotation, mixed":    {truncations: true, rotates: true, mapping: true, hiddenWriter: true},
+		"rotation, weak":     {truncations: true, rotates: true, mapping: true, hiddenWriter: true, weakExpiry: true, rareSeeds: []uint64{45, 49}},
 		"rotation, private":  {truncations: true, rotates: true, mapping: true, private: true},
 		"rotation, late":     {truncations: true, rotates: true, mapping: true, lateCuts: true, rareSeeds: []uint64{1218}},
 		"rotation, cut":      {truncations: true, rotates: true, mapping: true, discards: true},
@@ -125,7 +128,7 @@ func TestKernelModel(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			for _, seed := range seedsWith(testsize.Seeds(t, 4, int(*modelSeeds)), s.rareSeeds) {
-				s.oldKernel = seed%2 == 0 && s.splicers == 0 // which splices by read
+				s.oldKernel = seed%2 == 0 && !s.weakExpiry && s.splicers == 0 // which splices by read
 				t.Run(fmt.Sprint(seed), func(t *testing.T) { synctest.Test(t, func(t *testing.T) { newModel(t, s, seed).run() }) })
 			}
 		})
@@ -172,10 +175,10 @@ func newModelOf(t *testing.T, s scenario, seed uint64, initial []byte) *model {
 	sched.changed.L = &sched.mu
 	file := &modelFile{schedule: sched, t: t, history: [][]byte{initial}, shared: s.shared, resumes: s.resumes, chmods: s.chmods, denials: s.denials, repeats: s.rotates, private: s.private}
 	k := &modelKernel{
-		schedule: sched, file: file, zeroesOnWriteBack: !s.oldKernel, lateCuts: s.lateCuts || s.hidden, lateWriters: s.lateFault, hidesCallers: s.hidden, size: uint64(len(initial)), mtime: 1, maxSize: max(maxModelSize, uint64(len(initial))),
+		schedule: sched, file: file, zeroesOnWriteBack: !s.oldKernel, weakExpiry: s.weakExpiry, lateCuts: s.lateCuts || s.hidden, lateWriters: s.lateFault, hidesCallers: s.hidden, size: uint64(len(initial)), mtime: 1, maxSize: max(maxModelSize, uint64(len(initial))),
 		threads: map[uint32]*thread{}, inFlight: map[uint64]bool{}, pages: map[uint64]*page{},
 	}
-	k.tracker = New(Config{Kernel: k, Threads: k, Sizes: k, Leases: file, Now: time.Now, Log: slog.New(slog.DiscardHandler), DirectWrites: !s.oldKernel, NoDirectMmap: s.oldKernel})
+	k.tracker = New(Config{Kernel: k, Threads: k, Sizes: k, Leases: file, Now: time.Now, Log: slog.New(slog.DiscardHandler), DirectWrites: !s.oldKernel, NoDirectMmap: s.oldKernel, ExpiresEntries: s.weakExpiry, WeakExpiry: s.weakExpiry})
 	file.tracker = k.tracker
 	k.tracker.ReplyEntry(new(k.tracker.Begin(t.Context(), &fuse.InHeader{})), FromLookup, backend.Entry{}, new(file.attr()))
 	m := &model{modelKernel: k, scenario: s, header: [headerSize]byte(initial)}

@@ -48,6 +48,7 @@ type modelKernel struct {
 	appendAt          uint64 // the size when a write took that lock
 	writing           span   // through the page cache; a write-back leaves those pages alone
 	zeroesOnWriteBack bool
+	weakExpiry        bool // see dirlock.go
 	lateCuts          bool // a thread that applies a new size is descheduled for longer
 	lateWriters       bool // so are a direct writer before it raises the size, and a write-back that has zeroed
 	noWrite           bool // fuse_set_nowrite
@@ -666,7 +667,9 @@ func (k *modelKernel) ExtendInode(_, size uint64) {
 
 // ExpireEntry is fuse_reverse_inval_entry.
 func (k *modelKernel) ExpireEntry(uint64, string) bool {
-	k.notification(func(t *thread) { k.lockInode(t)() })
+	if !k.weakExpiry {
+		k.notification(func(t *thread) { k.lockInode(t)() })
+	}
 	return false
 }
 

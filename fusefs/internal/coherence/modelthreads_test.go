@@ -71,6 +71,17 @@ func (k *modelKernel) LookUp(context.Context, proto.InodeID, bool) (size uint64,
 	return size, nil
 }
 
+// AwaitLock is vfs_set_acl in a process that may have to start first.
+func (k *modelKernel) AwaitLock(proto.InodeID) {
+	k.locked(func() {
+		t := k.newThread()
+		for range 4 {
+			k.preempt(t)
+		}
+		k.lockInode(t)()
+	})
+}
+
 // ask is a question about a thread's system call.
 func (k *modelKernel) ask(id uint32, is func(*thread) bool) (a procfs.Answer) {
 	k.locked(func() {

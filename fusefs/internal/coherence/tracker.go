@@ -58,6 +58,8 @@ type Sizes interface {
 	// LookUp causes a LOOKUP whose Request has Returned, and returns the size after that. It needs the root's
 	// lock, unless it is told that the caller has that.
 	LookUp(ctx context.Context, ino proto.InodeID, rootLocked bool) (size uint64, err error)
+	// AwaitLock returns once the file's inode lock has been free. It causes no request for the file.
+	AwaitLock(ino proto.InodeID)
 }
 
 // Leases decides what the kernel may cache; see client.Client.

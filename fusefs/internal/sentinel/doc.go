@@ -8,7 +8,7 @@
 // Only system calls on the mount can do either, and the process that serves it must make none. It starts
 // its own program as a helper, which this package's init function takes over (helper.go). Further
 // helpers make the kernel send a SETATTR or GETATTR for an open file (touch.go), or a LOOKUP for any
-// file (lookup.go).
+// file (lookup.go). Others take a file's inode lock (inodelock.go).
 //
 // # Invariants
 //

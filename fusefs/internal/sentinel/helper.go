@@ -29,6 +29,7 @@ const (
 	jobFormat                                    = "%s %s %d %d %d\n"
 	jobArm, jobFail, jobProbe, jobTouch, jobStat = "arm", "fail", "probe", "touch", "stat"
 	jobLookUp, jobLookUpAside, jobNothing        = "look-up", "look-up-aside", "nothing"
+	jobLock                                      = "lock"
 )
 
 type job struct {
@@ -36,6 +37,7 @@ type job struct {
 	thread       uint32 // a caller of the mount
 
 	// Of jobTouch and jobStat: the thread's descriptor, and its st_ino. Of jobLookUp: see lookUpName.
+	// Of jobLock: the file's generation and node.
 	fd     int
 	number uint64
 }
@@ -77,8 +79,11 @@ func work(j job) (uint64, error) {
 		return 0, err
 	}
 	defer unix.Close(dir)
-	if j.kind == jobFail {
+	switch j.kind {
+	case jobFail:
 		return 0, failWriteBack(dir)
+	case jobLock:
+		return 0, takeLock(dir, j.number, uint32(j.fd))
 	}
 	return 0, dirty(dir, passedFile)
 }

@@ -19,27 +19,36 @@ type Toucher struct {
 	device  string
 	setter  helper
 	getters [Getters]helper
+	lockers [4]helper // by node, so that few files wait for another's lock
 	finder  finder
 }
 
 // NewToucher takes the mount's device, such as "0:57".
 func NewToucher(device string) *Toucher {
 	t := &Toucher{device: device}
-	t.setter.linger, t.finder.linger = touchLinger, touchLinger
-	for i := range t.getters {
-		t.getters[i].linger = touchLinger
+	for _, h := range t.helpers() {
+		h.linger = touchLinger
 	}
 	return t
+}
+
+func (t *Toucher) helpers() []*helper {
+	all := []*helper{&t.setter, &t.finder.helper}
+	for i := range t.getters {
+		all = append(all, &t.getters[i])
+	}
+	for i := range t.lockers {
+		all = append(all, &t.lockers[i])
+	}
+	return all
 }
 
 // Close waits for the jobs in progress, which keep the mount busy, and ends the helpers until the next.
 func (t *Toucher) Close() {
 	if t != nil {
-		t.setter.close()
-		for i := range t.getters {
-			t.getters[i].close()
+		for _, h := range t.helpers() {
+			h.close()
 		}
-		t.finder.close()
 	}
 }
 
