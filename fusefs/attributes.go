@@ -47,12 +47,12 @@ func (s *fileSystem) GetAttr(cancel <-chan struct{}, in *fuse.GetAttrIn, out *fu
 		s.fillAttr(&out.Attr, &attr)
 		return fuse.OK
 	}
-	if s.caches.MtimeDue(in.NodeId) {
-		s.askForTouch(ctx)
-	}
 	h, sizeOnly := s.files.get(in.Fh()) // for lseek or read; stat uses the reply itself
 	if sizeOnly = sizeOnly && in.Flags()&fuse.FUSE_GETATTR_FH != 0; sizeOnly {
 		defer s.caches.QuerySize(&ctx.req, h.caches)()
+	}
+	if s.caches.MtimeDue(in.NodeId) {
+		s.askForTouch(ctx)
 	}
 	attr, err := s.getAttr(ctx, in.NodeId)
 	if err == nil {

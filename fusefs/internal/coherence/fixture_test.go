@@ -146,6 +146,7 @@ func (f *fixture) Using(_ string, _ uint32, among ...uint32) []uint32 {
 func (f *fixture) Cached(uint32, proto.InodeID) (uint64, bool) { return f.cached, f.cached > 0 }
 func (*fixture) Buffers(uint32) int                            { return 1 }
 func (*fixture) CopiesNoPage(uint32, bool) procfs.Answer       { return procfs.No }
+func (*fixture) SleepsInRead(uint32, string, uint32) bool      { return false }
 func (*fixture) Reads(uint32) procfs.Answer                    { return procfs.Unknown }
 func (*fixture) InSplice(uint32) procfs.Answer                 { return procfs.No }
 func (*fixture) InLockingCall(uint32) procfs.Answer            { return procfs.No }

@@ -113,7 +113,7 @@ func TestKernelModel(t *testing.T) {
 		"growing pages":      {localWrites: true, mapping: true, shared: true, wholePages: 20, follows: true},
 		"appends, unmapped":  {truncations: true, localWrites: true, appends: true},
 		"appends here":       {truncations: true, localWrites: true, appends: true, mapping: true, rareSeeds: []uint64{258, 5289, 6753, 920960, 941850}},
-		"rotation":           {truncations: true, rotates: true},
+		"rotation":           {truncations: true, rotates: true, rareSeeds: []uint64{554}},
 		"rotation, mapped":   {truncations: true, rotates: true, mapping: true, rareSeeds: []uint64{70, 204}},
 		"rotation, lost":     {truncations: true, rotates: true, mapping: true, lostLeases: true, rareSeeds: []uint64{212}},
 		"rotation, shared":   {truncations: true, rotates: true, mapping: true, shared: true},

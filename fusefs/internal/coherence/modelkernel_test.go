@@ -70,6 +70,7 @@ type thread struct {
 	number      uint32 // unique
 	activity    procfs.Activity
 	outsideRead bool
+	reads       bool // it is in read or sendfile
 	splices     bool // in place of read
 	maps        bool // it uses only a mapping
 	stats       bool // it is in stat(2)
@@ -394,7 +395,8 @@ func (k *modelKernel) getPage(t *thread, h *Handle, off uint64) (*page, error) {
 // read is fuse_file_read_iter or filemap_splice_read. After some bytes, it would return their count in
 // place of the error.
 func (k *modelKernel) read(t *thread, h *Handle, off uint64, size int) (data []byte, err error) {
-	if t.maps = false; h.bypasses && !t.splices {
+	defer func() { t.reads = false }()
+	if t.maps, t.reads = false, true; h.bypasses && !t.splices {
 		in, n := readIn(modelNode, off, uint32(size), 0), 0
 		in.ReadFlags, data = fuse.READ_LOCKOWNER, make([]byte, size)
 		k.call(t, func(r *Request) { n, _ = k.tracker.Read(r, h, in, data) })

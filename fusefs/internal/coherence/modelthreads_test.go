@@ -98,6 +98,10 @@ func (k *modelKernel) InRead(id, _ uint32) procfs.Answer {
 
 func (k *modelKernel) Reads(id uint32) procfs.Answer { return k.InRead(id, 0) }
 
+func (k *modelKernel) SleepsInRead(id uint32, _ string, _ uint32) bool {
+	return k.ask(id, func(t *thread) bool { return t.reads && !t.splices && t.activity != running }) == procfs.Yes
+}
+
 func (k *modelKernel) CopiesNoPage(id uint32, unannounced bool) procfs.Answer {
 	return k.ask(id, func(t *thread) bool { return t.maps || t.stats || unannounced && !t.outsideRead && !t.splices })
 }

@@ -37,6 +37,7 @@ type Threads interface {
 	Notifier(thread uint32) procfs.Activity
 	InRead(thread, inode uint32) procfs.Answer
 	Reads(thread uint32) procfs.Answer
+	SleepsInRead(thread uint32, device string, inode uint32) bool
 	Buffers(thread uint32) int
 	CopiesNoPage(thread uint32, unannounced bool) procfs.Answer
 	InSplice(thread uint32) procfs.Answer

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 	"sync/atomic"
+	"time"
 
 	"github.com/distrifs/distrifs/fusefs/internal/procfs"
 	"github.com/distrifs/distrifs/proto"
@@ -165,8 +166,9 @@ func (f cachedFile) awaitEach(ctx *Request, all bool, onPage func(u *user, cuts 
 		f.kernel.WillBlock(ctx.Number)
 		var first procfs.Activity
 		var err error
+		began := f.now()
 		if !f.poll(ctx, func() bool {
-			done, sleeps, cuts := f.sample(ctx, u, &first)
+			done, sleeps, cuts := f.sample(ctx, u, &first, began)
 			if done {
 				u.done.Store(true)
 			} else if sleeps {
@@ -195,7 +197,7 @@ func (f cachedFile) awaitCopiers(ctx *Request) error {
 }
 
 // sample reports whether a user has moved on, or sleeps for a page. It keeps its first sample in first.
-func (f cachedFile) sample(ctx *Request, u *user, first *procfs.Activity) (done, sleeps, cuts bool) {
+func (f cachedFile) sample(ctx *Request, u *user, first *procfs.Activity, began time.Time) (done, sleeps, cuts bool) {
 	f.nodes.mu.Lock()
 	request, reading, cuts := u.request, u.reading, u.cuts
 	f.nodes.mu.Unlock()
@@ -214,8 +216,27 @@ func (f cachedFile) sample(ctx *Request, u *user, first *procfs.Activity) (done,
 		*first = procfs.Activity{}
 		return !cuts && f.threads.CopiesNoPage(u.thread, u.unannounced) == procfs.Yes, true, cuts
 	}
+	if now.Idle() == procfs.Yes && f.now().Sub(began) < retryPatience && f.mayHaveSentRead(u, request) {
+		return false, false, cuts
+	}
 	*first = cmp.Or(*first, now)
 	return now.ProgressedSince(*first) == procfs.Yes, false, cuts
+}
+
+// mayHaveSentRead reports whether a user that has been seen idle may only be waiting for a READ that the mount has
+// yet to see. One that asks for the size again has ended its call.
+func (f cachedFile) mayHaveSentRead(u *user, request uint64) bool {
+	asks, sent := false, false
+	check := func(n *nodeState) {
+		asks = n.pages.readers == 0 || slices.ContainsFunc(n.pages.queries, func(q *Request) bool { return q.Thread == u.thread })
+		sent = u.request != request
+	}
+	if f.nodes.with(f.node, check); asks {
+		return false
+	}
+	sleeps := f.threads.SleepsInRead(u.thread, f.device, f.Inode(f.node).Slot())
+	f.nodes.with(f.node, check)
+	return sleeps || sent
 }
 
 // Ways to treat a user that sleeps for a page.

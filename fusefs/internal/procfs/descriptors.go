@@ -79,6 +79,15 @@ func parseDescriptor(text []byte, device string) (d descriptor) {
 	return d
 }
 
+// descriptorOn reads a thread's descriptor, and reports whether it is of an inode on a device.
+func descriptorOn(thread uint32, fd int, device string, inode uint32) (d descriptor, is bool) {
+	if d = parseDescriptor(read(thread, "fdinfo/"+strconv.Itoa(fd)), ""); uint32(d.number) != inode {
+		return d, false
+	}
+	table, _ := mountsByID(thread)
+	return d, table[d.mount].Device == device
+}
+
 // isOfMount reports whether a descriptor is known to be of the device. Another mount of the cluster
 // has the same inode numbers.
 func (t *descriptors) isOfMount(process uint32, d descriptor, now time.Time) bool {

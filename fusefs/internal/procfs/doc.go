@@ -34,11 +34,14 @@
 //     fault, which an error would turn into SIGBUS. That matters only where OpenFile does not help.
 //   - [Threads.Reads]. With Unknown, a read takes no turn with buffered writes, and either may fail with EINTR
 //     beside another mount's resize.
+//   - [Threads.SleepsInRead]. Without it, a read may fail with EINTR beside an append and such a resize.
 //   - [Threads.CopiesNoPage] and [Threads.InLockingCall]. With Unknown, a buffered write may fail with EINTR beside a
 //     page fault, and that with SIGBUS beside an append. A wrong Yes would let a read end in zeros.
 //   - [Threads.InSplice]. Unknown is taken for a page fault. FAULT: the splice can then read zeros beside a resize.
 //   - [Threads.WriteFlags]. Asked only if RWF_APPEND or RWF_NOAPPEND would move a write. With unknown
 //     flags, a write that may be an append and would overwrite data fails once.
+//   - [Threads.WriteOffset]. FAULT: if it is unknown, another mount's truncation can leave zeros in a large write.
+//     One that is too low would discard a write that follows a truncation.
 //   - [Threads.Buffers]. FAULT: if it is unknown, another mount can append within an append of many buffers.
 //   - [Threads.Descriptor]. Without it, the kernel drops a file's pages for the mount's own write.
 //   - [Threads.InFtruncate]. With Unknown, a truncation that may be the kernel's rollback of a failed

@@ -107,6 +107,16 @@ func (t Threads) Reads(thread uint32) Answer {
 	return isOneOf(t.calls.awaitCallFor(thread, 250*time.Millisecond), readCalls...)
 }
 
+// SleepsInRead reports whether a thread is known to sleep in read(2) or a call like it, of an inode on a device.
+func (t Threads) SleepsInRead(thread uint32, device string, inode uint32) bool {
+	text, _ := t.calls.blockedIn(thread, make([]byte, 256))
+	fd, known := descriptorOf(text)
+	if known = known && isOneOf(text, readCalls...) == Yes; known {
+		_, known = descriptorOn(thread, fd, device, inode)
+	}
+	return known
+}
+
 // CopiesNoPage tells whether a thread that sleeps for a page does so for another purpose than to copy it.
 // If unannounced is set, read(2) does not count, because it asks for uncacheable attributes first.
 func (t Threads) CopiesNoPage(thread uint32, unannounced bool) Answer {

@@ -40,12 +40,11 @@ func (t Threads) WriteOffset(thread uint32, device string, inode uint32) (offset
 	if !known {
 		return 0, false
 	}
-	d := parseDescriptor(read(thread, "fdinfo/"+strconv.Itoa(fd)), "")
+	d, known := descriptorOn(thread, fd, device, inode)
 	if offset == atPosition {
 		offset = d.position // which moves only when the call returns
 	}
-	mounts, _ := mountsByID(thread)
-	return offset, uint32(d.number) == inode && mounts[d.mount].Device == device
+	return offset, known
 }
 
 const atPosition = math.MaxUint64
