@@ -98,7 +98,7 @@ func TestKernelModel(t *testing.T) {
 		"links":              {localWrites: true, pushes: true, links: true},
 		"links, mapped":      {truncations: true, localWrites: true, mapping: true, pushes: true, links: true},
 		"hidden links, lost": {truncations: true, localWrites: true, mapping: true, lostLeases: true, links: true, hidden: true, rareSeeds: []uint64{5506}},
-		"links, denied":      {truncations: true, localWrites: true, pushes: true, links: true, denials: true},
+		"links, denied":      {truncations: true, localWrites: true, pushes: true, links: true, denials: true, rareSeeds: []uint64{5092}},
 		"links, appends":     {truncations: true, localWrites: true, appends: true, mapping: true, lostLeases: true, links: true},
 		"hidden links":       {truncations: true, localWrites: true, mapping: true, pushes: true, links: true, hidden: true, rareSeeds: []uint64{55, 5435}},
 		"hidden links, weak": {truncations: true, localWrites: true, mapping: true, pushes: true, links: true, hidden: true, weakExpiry: true, rareSeeds: []uint64{209, 237}},

@@ -300,6 +300,8 @@ func (f cachedFile) lowerSize(ctx *Request, r *pageRequest, end uint64) (size, s
 // The kernel ignores the reply if its size changes from now on, so that reveals no tail.
 func (s *Tracker) ReplyRefresh(ctx *Request, attr *client.Attr) (lowers bool) {
 	node, thread := s.Node(attr.Inode), uint32(0)
+	s.kernel.WillBlock(ctx.Number)
+	s.file(node).awaitCertain(ctx) // or this reply would be cancelled
 	s.afterShortReads(node, nil, func(*nodeState) { thread = s.nodes.pagesOf(node).refresher })
 	size, known := s.sizes.Cached(thread, attr.Inode)
 	if ctx.leased, ctx.refreshes, lowers = true, true, known && attr.Size < size; lowers { // by the READ
