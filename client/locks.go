@@ -26,7 +26,10 @@ func (f *File) SetLock(ctx context.Context, l Lock, wait bool) (seen Seen, err e
 		f.h.AddOwner(filelock.OwnerOf(l))
 	}
 	if l.Mode != LockExclusive && f.c.locks.Has(f.Inode(), filelock.OwnerOf(l)) {
-		f.h.BeforeUnlock(ctx)
+		// A release goes ahead after any error, but an interrupted downgrade can be repeated.
+		if err := f.h.BeforeUnlock(ctx); l.Mode != LockNone && proto.KindOf(err) == proto.Interrupted {
+			return SeenChanged, f.named(err)
+		}
 	}
 	if seen, err = f.c.locker.Set(ctx, lockedFile{f}, l, wait); err == nil && l.Mode != LockNone {
 		f.h.Locked(l)

@@ -138,6 +138,9 @@ func (s *fileSystem) SetLk(cancel <-chan struct{}, in *fuse.LkIn) fuse.Status {
 // forever, and any signal ends it, because programs give up by alarm(2). The kernel restarts it if
 // the handler has SA_RESTART.
 func (s *fileSystem) SetLkw(cancel <-chan struct{}, in *fuse.LkIn) fuse.Status {
+	if in.Lk.Typ == unix.F_UNLCK { // it waits for no lock, and a signal must not cut its work short
+		return s.SetLk(cancel, in)
+	}
 	for {
 		ctx := s.beginInterruptible(cancel, &in.InHeader)
 		wait := s.lockWaits.add(ctx)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
+	"runtime"
 	"sync"
 	"syscall"
 	"testing"
@@ -61,6 +62,15 @@ func copyWhatHasGrown(mounts []string) error {
 	lock := func(fd int, kind int16) error {
 		return unix.FcntlFlock(uintptr(fd), unix.F_SETLKW, &unix.Flock_t{Type: kind})
 	}
+	// A signal ends a wait for a lock, but must not let a release skip its work.
+	release := func(kind int16) func(int, string, int64) error {
+		return func(fd int, _ string, off int64) error {
+			orPanic(lock(fd, unix.F_WRLCK))
+			write(fd, off, 0)
+			defer signalOwnThread()()
+			return lock(fd, kind)
+		}
+	}
 	ways := map[string]func(fd int, name string, off int64) error{
 		"fsync":     func(fd int, _ string, off int64) error { write(fd, off, 0); return unix.Fsync(fd) },
 		"fdatasync": func(fd int, _ string, off int64) error { write(fd, off, 0); return unix.Fdatasync(fd) },
@@ -73,11 +83,8 @@ func copyWhatHasGrown(mounts []string) error {
 			write(fd, off, 0)
 			return unix.Close(fd)
 		},
-		"unlock": func(fd int, _ string, off int64) error {
-			orPanic(lock(fd, unix.F_WRLCK))
-			write(fd, off, 0)
-			return lock(fd, unix.F_UNLCK)
-		},
+		"unlock":    release(unix.F_UNLCK),
+		"downgrade": release(unix.F_RDLCK),
 	}
 	c := &check{}
 	for way, grow := range ways {
@@ -95,6 +102,23 @@ func copyWhatHasGrown(mounts []string) error {
 		}
 	}
 	return c.err()
+}
+
+// signalOwnThread interrupts the caller's next system call several times. Go's handler has SA_RESTART.
+func signalOwnThread() (stop func()) {
+	runtime.LockOSThread()
+	thread := unix.Gettid()
+	var sender sync.WaitGroup
+	sender.Go(func() {
+		for range 10 {
+			orPanic(unix.Tgkill(os.Getpid(), thread, unix.SIGURG))
+			time.Sleep(100 * time.Microsecond)
+		}
+	})
+	return func() {
+		sender.Wait()
+		runtime.UnlockOSThread()
+	}
 }
 
 // Mounts that extend one file at the same time wait for each other's kernels, and none waits in a circle.

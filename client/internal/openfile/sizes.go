@@ -98,15 +98,19 @@ func (i *Inode) pushTruncated(ctx context.Context) {
 	i.Cache.AwaitDirtyRecall(waiting, i.id)
 }
 
-// BeforeUnlock commits and pushes the size if that may be due, even if the locks are delegated. The lock
-// must go anyway, and after an error the push stays due.
-func (h *Handle) BeforeUnlock(ctx context.Context) {
+// BeforeUnlock commits and pushes the size if that may be due, even if the locks are delegated. After
+// an error the push stays due.
+func (h *Handle) BeforeUnlock(ctx context.Context) error {
 	i := h.ino
 	i.mu.Lock()
 	due := i.mayPush()
-	if i.mu.Unlock(); due && i.flush(ctx, commit.Flush) == nil {
-		_ = i.pushSize(ctx)
+	if i.mu.Unlock(); !due {
+		return nil
 	}
+	if err := i.flush(ctx, commit.Flush); err != nil {
+		return err
+	}
+	return i.pushSize(ctx)
 }
 
 // PullSizes gives this mount's kernel the sizes of all open files, because no push reaches a session that
