@@ -24,7 +24,7 @@ import (
 // write. Otherwise it is refused and the kernel gets another size, so the retry of an append has another
 // offset and that of any other write has the same.
 
-var errDoubtful = errors.New("the write may be an append")
+var errDoubtful = errors.New("the write may be an append, or part of a truncated one")
 
 // minPart is the least that the kernel puts into each WRITE but the last of an aligned direct write.
 const minPart = 124 << 10
@@ -39,6 +39,8 @@ type doubts struct {
 	mu    sync.Mutex
 	next  uint64    // the offset of the next WRITE of a refused call, or 0
 	retry [2]uint64 // the offset and length that the retry has if it is an append
+
+	progress progress // see writeparts.go
 
 	// The direct WRITEs since the last truncation; see rollbacks.go.
 	latest, failed uint64 // request numbers
@@ -186,10 +188,7 @@ func (p placement) run(write func() (int, error)) (n int, err error) {
 	if isDirect(in) && h.doubts.refuse(in, false) {
 		return 0, proto.Interrupted
 	}
-	if n, err = write(); err == nil && !ctx.writesBack {
-		h.noteWritten(in.Offset + uint64(n))
-	}
-	if ctx.doubted != nil {
+	if n, err = write(); ctx.doubted != nil {
 		p.moveAppends()
 	}
 	if !errors.Is(err, errDoubtful) {

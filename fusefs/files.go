@@ -29,8 +29,7 @@ type fileHandle struct {
 	marks  marks
 	doubts doubts
 
-	incapable  atomic.Pointer[incapable] // nil: unknown
-	writtenEnd atomic.Uint64             // the highest so far; see writeparts.go
+	incapable atomic.Pointer[incapable] // nil: unknown
 
 	calls sync.WaitGroup // whose handlers may outlive their requests; see stalls.go
 

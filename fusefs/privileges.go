@@ -49,7 +49,7 @@ func (s *fileSystem) beforeWrite(ctx context.Context, h *fileHandle, in *fuse.Wr
 		unprivileged, err := h.file.PrepareWrite(ctx, int64(in.Offset), size, in.Flags&unix.O_APPEND != 0)
 		if at := (placement{ctx.(*call), h, in}); err == nil {
 			if err = at.chooseOffset(size, unprivileged); err == nil {
-				at.checkCut()
+				err = at.checkCut()
 			}
 		}
 		if unprivileged || err != nil {

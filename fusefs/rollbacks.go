@@ -17,11 +17,14 @@ import (
 // the kernel ignores that, and a program's retry works.
 
 func (d *doubts) noteResult(in *fuse.WriteIn, status fuse.Status) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if status.Ok() && in.WriteFlags&fuse.WRITE_CACHE == 0 {
+		d.progress.note(in)
+	}
 	if !isDirect(in) {
 		return
 	}
-	d.mu.Lock()
-	defer d.mu.Unlock()
 	d.latest, d.split = max(d.latest, in.Unique), d.split || in.Size >= minPart
 	if !status.Ok() && in.Unique > d.failed {
 		d.failed, d.endedCall = in.Unique, in.Size < minPart

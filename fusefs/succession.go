@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"time"
 
@@ -229,7 +230,7 @@ func (k *Succession) inheritFile(r succession.Ref, recorded []succession.Ref, ha
 		table.Set(r, succession.HandleMarks, bits)
 	}
 	h.marks.record, h.marks.bits, h.marks.broken = r, bits, bits&succession.MarkBroken != 0
-	h.marks.inherited = true
+	h.marks.inherited, h.doubts.progress.end = true, math.MaxUint64
 	h.marks.unloaded.Store(true)
 	records := k.Store.Owners
 	for _, o := range recorded {

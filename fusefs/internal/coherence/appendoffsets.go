@@ -117,6 +117,9 @@ type AppendOffset struct {
 	Excluded bool   // none can have it
 	Beyond   bool   // it is at or beyond such an offset
 	Size     uint64 // the most that the kernel takes for the size
+
+	Truncation uint64 // the last SETATTR of the size, which no write has spanned
+	LoneWriter uint64 // identifies the writable handle if there is only one, or else is 0
 }
 
 // CheckOffset compares an offset with those that an append to a node may have.
@@ -124,7 +127,11 @@ func (s *Tracker) CheckOffset(node, offset uint64) (o AppendOffset) {
 	s.nodes.with(node, func(n *nodeState) {
 		list := n.offsets.list
 		o.Possible, o.Unknown = offset == n.maxSize || slices.Contains(list, offset), n.offsets.unknown
-		o.Size = n.maxSize
+		if o.Size = n.maxSize; n.pages != nil {
+			if o.Truncation = n.pages.truncation; n.writable == 1 {
+				o.LoneWriter = n.pages.writers
+			}
+		}
 		o.Beyond = offset >= n.maxSize || len(list) > 0 && offset >= slices.Min(list)
 		o.Excluded = !o.Possible && !o.Unknown && (!o.Beyond && offset < max(n.size, n.written) ||
 			offset > n.mostOffset() && !n.inherited)

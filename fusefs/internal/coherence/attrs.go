@@ -29,6 +29,11 @@ func (s *Tracker) ReplySetAttr(ctx *Request, attr *client.Attr, truncated bool) 
 	node := s.NodeIn(ctx, attr.Inode)
 	if ctx.locked = true; truncated { // the kernel cannot write pages back now
 		s.file(node).shrinkTo(ctx, attr.Size)
+		s.nodes.with(node, func(n *nodeState) {
+			if n.pages != nil {
+				n.pages.truncation = ctx.Number
+			}
+		})
 	} else {
 		_ = s.ApplyByProxy(ctx, attr) // this reply brings the permissions
 		s.preparePages(ctx, attr)

@@ -131,6 +131,7 @@ func (t *nodeTable) countHandle(h *Handle, delta int) {
 	}
 	p := t.pagesOf(h.node)
 	if n := t.nodes[h.node]; h.flags&unix.O_ACCMODE != unix.O_RDONLY {
+		p.writers++
 		if n.writable = max(0, n.writable+int32(delta)); n.writable == 0 {
 			delete(t.linked, h.node)
 		}

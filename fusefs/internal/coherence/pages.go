@@ -31,6 +31,8 @@ type pageState struct {
 	growth      *growth // in progress; may be nil
 	lastAppend  appendBy
 	mtime       kernelMtime
+	writers     uint64 // the opens and releases of writable handles so far
+	truncation  uint64 // the request; see AppendOffset
 
 	// See users.go, tails.go and cuts.go.
 	users      []*user

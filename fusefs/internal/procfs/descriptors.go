@@ -29,6 +29,7 @@ type descriptors struct {
 type descriptor struct {
 	number   uint64 // st_ino
 	position uint64
+	writable bool
 	mount    string
 	locks    []Flock // at most one, on the device
 }
@@ -60,7 +61,8 @@ func parseDescriptor(text []byte, device string) (d descriptor) {
 	for line := range bytes.Lines(text) {
 		switch key, value, _ := bytes.Cut(bytes.TrimSpace(line), []byte(":\t")); string(key) {
 		case "flags":
-			if flags, _ := strconv.ParseUint(string(value), 8, 64); flags&unix.O_PATH != 0 {
+			flags, _ := strconv.ParseUint(string(value), 8, 64)
+			if d.writable = flags&unix.O_ACCMODE != unix.O_RDONLY; flags&unix.O_PATH != 0 {
 				return descriptor{}
 			}
 		case "pos":

@@ -40,8 +40,8 @@
 //   - [Threads.InSplice]. Unknown is taken for a page fault. FAULT: the splice can then read zeros beside a resize.
 //   - [Threads.WriteFlags]. Asked only if RWF_APPEND or RWF_NOAPPEND would move a write. With unknown
 //     flags, a write that may be an append and would overwrite data fails once.
-//   - [Threads.WriteOffset]. FAULT: if it is unknown, another mount's truncation can leave zeros in a large write.
-//     One that is too low would discard a write that follows a truncation.
+//   - [Threads.ContinuesWrite]. With Unknown, a large write beside another mount's truncation ends early, or the next
+//     write fails once. A wrong Yes would discard a write that follows a truncation.
 //   - [Threads.Buffers]. FAULT: if it is unknown, another mount can append within an append of many buffers.
 //   - [Threads.Descriptor]. Without it, the kernel drops a file's pages for the mount's own write.
 //   - [Threads.InFtruncate]. With Unknown, a truncation that may be the kernel's rollback of a failed

@@ -33,18 +33,21 @@ func writeFlags(text []byte) (flags uint64, known bool) {
 	return 0, ok && slices.Contains(plainWrites, number)
 }
 
-// WriteOffset returns where the write begins that a thread waits for. That is known only of write(2) and its
-// variants without RWF_APPEND, and not through a stacked filesystem, which may shift the data.
-func (t Threads) WriteOffset(thread uint32, device string, inode uint32) (offset uint64, known bool) {
-	fd, offset, known := writeOffset(t.calls.awaitCallFor(thread, time.Second))
+// ContinuesWrite tells whether the write that a thread waits for began below an offset. That is known only of
+// write(2) and its variants without RWF_APPEND, and not through a stacked filesystem, which may shift the data.
+// Copies and kernel threads continue none, because they are not atomic anywhere.
+func (t Threads) ContinuesWrite(thread uint32, device string, inode uint32, offset uint64) (a Answer, byPosition bool) {
+	text := t.calls.awaitCallFor(thread, time.Second)
+	fd, start, known := writeOffset(text)
 	if !known {
-		return 0, false
+		copies := isOneOf(text, unix.SYS_SENDFILE, unix.SYS_SPLICE, unix.SYS_COPY_FILE_RANGE) == Yes
+		return answer(copies || t.Visible(thread) && readActivity(thread).flags&pfKthread != 0, false), false
 	}
 	d, known := descriptorOn(thread, fd, device, inode)
-	if offset == atPosition {
-		offset = d.position // which moves only when the call returns
+	if byPosition = start == atPosition; byPosition {
+		start = d.position // which moves only when the call returns
 	}
-	return offset, known
+	return answer(known && d.writable, start < offset), byPosition
 }
 
 const atPosition = math.MaxUint64
