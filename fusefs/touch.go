@@ -76,8 +76,8 @@ func (s kernelSizes) LookUp(ctx context.Context, ino proto.InodeID, rootLocked b
 	return s.toucher.LookUp(ctx, ino, rootLocked)
 }
 
-func (s kernelSizes) AwaitLock(ino proto.InodeID) {
-	s.toucher.AwaitLock(s.caches.Node(ino), ino.Generation())
+func (s kernelSizes) AwaitLock(ino proto.InodeID) error {
+	return s.toucher.AwaitLock(s.caches.Node(ino), ino.Generation())
 }
 
 // answerRefresh answers the GETATTR that Refresh causes.

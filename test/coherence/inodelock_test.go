@@ -48,7 +48,7 @@ func TestHelperWaitsForTheInodeLock(t *testing.T) {
 	expect.NoError(t, helper.Start())
 	awaitCall(helper.Process.Pid, unix.SYS_SETXATTR)
 	writer.Kill()
-	if err := helper.Wait(); err != nil || answer.String() != unix.EACCES.Error()+"\n" {
+	if err := helper.Wait(); err != nil || answer.String() != "0\n" {
 		t.Errorf("the helper answers %q (%v)", answer.String(), err)
 	}
 }

@@ -150,7 +150,7 @@ func (*fixture) SleepsInRead(uint32, string, uint32) bool      { return false }
 func (*fixture) Reads(uint32) procfs.Answer                    { return procfs.Unknown }
 func (*fixture) InSplice(uint32) procfs.Answer                 { return procfs.No }
 func (*fixture) InLockingCall(uint32) procfs.Answer            { return procfs.No }
-func (*fixture) AwaitLock(proto.InodeID)                       {}
+func (*fixture) AwaitLock(proto.InodeID) error                 { return nil }
 
 func (*fixture) LookUp(context.Context, proto.InodeID, bool) (uint64, error) {
 	return 0, errors.ErrUnsupported

@@ -18,15 +18,16 @@ const lockPatience = 10 * time.Millisecond
 
 // whenUnlocked returns a channel that closes once the lock has been free. An entry notification takes it
 // before it finds that the inode is no directory (fuse_reverse_inval_entry). With weak expiry it takes a helper,
-// which is slower and needs a writable mount, so most callers then use other evidence.
+// which is slower and needs a writable mount, so most callers then use other evidence. If the helper fails, the
+// lock counts as held for as long as any thread is awaited.
 func (f cachedFile) whenUnlocked() <-chan struct{} {
 	unlocked := make(chan struct{})
 	go func() {
 		defer close(unlocked)
-		if f.weakExpiry {
-			f.sizes.AwaitLock(f.Inode(f.node))
-		} else {
+		if !f.weakExpiry {
 			f.kernel.ExpireEntry(f.node, "-")
+		} else if f.sizes.AwaitLock(f.Inode(f.node)) != nil {
+			time.Sleep(maxReplyWait)
 		}
 	}()
 	return unlocked

@@ -68,6 +68,7 @@ type scenario struct {
 	splicers     int  // further readers that use sendfile, which takes the page cache even for a direct handle
 	oldKernel    bool // it cannot map direct handles, so visible callers read through the page cache
 	weakExpiry   bool // see modelKernel
+	unprivileged bool // likewise
 	// wholePages is for how many changes the file keeps whole pages and does not shrink.
 	wholePages int
 	rareSeeds  []uint64 // they have found races that the usual seeds miss
@@ -102,6 +103,8 @@ func TestKernelModel(t *testing.T) {
 		"links, appends":     {truncations: true, localWrites: true, appends: true, mapping: true, lostLeases: true, links: true},
 		"hidden links":       {truncations: true, localWrites: true, mapping: true, pushes: true, links: true, hidden: true, rareSeeds: []uint64{55, 5435}},
 		"hidden links, weak": {truncations: true, localWrites: true, mapping: true, pushes: true, links: true, hidden: true, weakExpiry: true, rareSeeds: []uint64{209, 237}},
+		"hidden, no lock":    {truncations: true, localWrites: true, mapping: true, pushes: true, links: true, hidden: true, weakExpiry: true, unprivileged: true, rareSeeds: []uint64{30, 66}},
+		"rotation, no lock":  {truncations: true, rotates: true, mapping: true, hiddenWriter: true, weakExpiry: true, unprivileged: true, rareSeeds: []uint64{58, 69}},
 		"chmod":              {truncations: true, mapping: true, chmods: true},
 		"late cuts":          {truncations: true, localWrites: true, mapping: true, shared: true, lateCuts: true, rareSeeds: []uint64{163}},
 		"late fault":         {truncations: true, localWrites: true, mapping: true, lateFault: true},
@@ -175,7 +178,7 @@ func newModelOf(t *testing.T, s scenario, seed uint64, initial []byte) *model {
 	sched.changed.L = &sched.mu
 	file := &modelFile{schedule: sched, t: t, history: [][]byte{initial}, shared: s.shared, resumes: s.resumes, chmods: s.chmods, denials: s.denials, repeats: s.rotates, private: s.private}
 	k := &modelKernel{
-		schedule: sched, file: file, zeroesOnWriteBack: !s.oldKernel, weakExpiry: s.weakExpiry, lateCuts: s.lateCuts || s.hidden, lateWriters: s.lateFault, hidesCallers: s.hidden, size: uint64(len(initial)), mtime: 1, maxSize: max(maxModelSize, uint64(len(initial))),
+		schedule: sched, file: file, zeroesOnWriteBack: !s.oldKernel, weakExpiry: s.weakExpiry, unprivileged: s.unprivileged, lateCuts: s.lateCuts || s.hidden, lateWriters: s.lateFault, hidesCallers: s.hidden, size: uint64(len(initial)), mtime: 1, maxSize: max(maxModelSize, uint64(len(initial))),
 		threads: map[uint32]*thread{}, inFlight: map[uint64]bool{}, pages: map[uint64]*page{},
 	}
 	k.tracker = New(Config{Kernel: k, Threads: k, Sizes: k, Leases: file, Now: time.Now, Log: slog.New(slog.DiscardHandler), DirectWrites: !s.oldKernel, NoDirectMmap: s.oldKernel, ExpiresEntries: s.weakExpiry, WeakExpiry: s.weakExpiry})
@@ -188,7 +191,7 @@ func newModelOf(t *testing.T, s scenario, seed uint64, initial []byte) *model {
 
 // watch ends the tests if a scenario takes as long as a wait that gives up.
 func (m *model) watch() (stop func() bool) {
-	return time.AfterFunc(maxReplyWait/2, func() {
+	return time.AfterFunc(either(m.scenario.unprivileged, time.Hour, maxReplyWait/2), func() {
 		for _, step := range m.steps[max(0, len(m.steps)-*modelTrace):] {
 			fmt.Println(step...)
 		}
@@ -382,8 +385,9 @@ func (m *model) readTheEnd(t *thread, h *Handle, random *rand.Rand) {
 }
 
 // mayFail reports whether a read may fail in place of showing zeros. A splice sends no request that could wait
-// for an append's turn, and its page is then that of other readers too.
-func (m *model) mayFail() bool { return m.splicers > 0 && m.rotates }
+// for an append's turn, and its page is then that of other readers too. Without the inode lock, nothing shows
+// that a hidden append has returned.
+func (m *model) mayFail() bool { return (m.splicers > 0 || m.scenario.unprivileged) && m.rotates }
 
 // mayInterruptChange reports whether a buffered write or a truncation may fail. A thread that applies
 // another client's truncation can sleep for a mapping's page, which waits for that change.

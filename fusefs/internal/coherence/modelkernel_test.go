@@ -49,6 +49,7 @@ type modelKernel struct {
 	writing           span   // through the page cache; a write-back leaves those pages alone
 	zeroesOnWriteBack bool
 	weakExpiry        bool // see dirlock.go
+	unprivileged      bool // the helper cannot take the inode lock
 	lateCuts          bool // a thread that applies a new size is descheduled for longer
 	lateWriters       bool // so are a direct writer before it raises the size, and a write-back that has zeroed
 	noWrite           bool // fuse_set_nowrite

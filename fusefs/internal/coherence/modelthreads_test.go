@@ -6,6 +6,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/distrifs/distrifs/client"
 	"github.com/distrifs/distrifs/fusefs/internal/backend"
 	"github.com/distrifs/distrifs/fusefs/internal/procfs"
@@ -72,7 +74,10 @@ func (k *modelKernel) LookUp(context.Context, proto.InodeID, bool) (size uint64,
 }
 
 // AwaitLock is vfs_set_acl in a process that may have to start first.
-func (k *modelKernel) AwaitLock(proto.InodeID) {
+func (k *modelKernel) AwaitLock(proto.InodeID) error {
+	if k.unprivileged {
+		return unix.EPERM
+	}
 	k.locked(func() {
 		t := k.newThread()
 		for range 4 {
@@ -80,6 +85,7 @@ func (k *modelKernel) AwaitLock(proto.InodeID) {
 		}
 		k.lockInode(t)()
 	})
+	return nil
 }
 
 // ask is a question about a thread's system call.

@@ -60,7 +60,7 @@ type Sizes interface {
 	// lock, unless it is told that the caller has that.
 	LookUp(ctx context.Context, ino proto.InodeID, rootLocked bool) (size uint64, err error)
 	// AwaitLock returns once the file's inode lock has been free. It causes no request for the file.
-	AwaitLock(ino proto.InodeID)
+	AwaitLock(ino proto.InodeID) error
 }
 
 // Leases decides what the kernel may cache; see client.Client.

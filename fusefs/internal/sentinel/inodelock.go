@@ -7,16 +7,16 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// AwaitLock returns once the inode lock of a regular file has been free, and changes nothing. It returns at once
-// if the helper may not open file handles, which takes CAP_DAC_READ_SEARCH.
-func (t *Toucher) AwaitLock(node uint64, generation uint32) {
+// AwaitLock returns once the inode lock of a regular file has been free, and changes nothing. It fails unless the
+// helper may open file handles, which takes CAP_DAC_READ_SEARCH.
+func (t *Toucher) AwaitLock(node uint64, generation uint32) error {
 	if t == nil {
-		return
+		return errNoHelper
 	}
 	h := &t.lockers[node%uint64(len(t.lockers))]
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	_ = h.run(job{kind: jobLock, device: t.device, fd: int(generation), number: node})
+	return h.run(job{kind: jobLock, device: t.device, fd: int(generation), number: node})
 }
 
 // takeLock is the helper's part. The kernel refuses a default ACL for a regular file under that lock, and
@@ -30,9 +30,15 @@ func takeLock(dir int, node uint64, generation uint32) error {
 	}
 	defer unix.Chdir("/")
 	fd, err := unix.OpenByHandleAt(unix.AT_FDCWD, unix.NewFileHandle(handleType, handle), unix.O_PATH|unix.O_CLOEXEC)
-	if err != nil {
+	if err == unix.ESTALE { // the kernel has forgotten the inode
+		return nil
+	} else if err != nil {
 		return err
 	}
 	defer unix.Close(fd)
-	return unix.Setxattr(fmt.Sprintf("/proc/self/fd/%d", fd), "system.posix_acl_default", []byte(acl), 0)
+	err = unix.Setxattr(fmt.Sprintf("/proc/self/fd/%d", fd), "system.posix_acl_default", []byte(acl), 0)
+	if err == unix.EACCES || err == unix.EPERM || err == unix.EOPNOTSUPP { // the others come before the lock
+		return nil
+	}
+	return err
 }
