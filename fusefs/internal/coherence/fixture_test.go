@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"log/slog"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -137,7 +138,7 @@ func (*fixture) InRead(thread, _ uint32) procfs.Answer {
 
 func (f *fixture) Using(_ string, _ uint32, among ...uint32) []uint32 {
 	if len(among) > 0 {
-		return nil
+		return slices.DeleteFunc(slices.Clone(f.using), func(thread uint32) bool { return !slices.Contains(among, thread) })
 	}
 	f.searches++
 	return f.using

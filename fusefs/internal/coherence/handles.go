@@ -39,12 +39,12 @@ type File interface {
 	AppendPinned(ctx context.Context, p []byte, found func(off int64)) (int, error)
 }
 
-// Handle is how an open file uses the page cache. nodeTable.mu guards failures and splices.
+// Handle is how an open file uses the page cache. nodeTable.mu guards thread, failures and splices.
 type Handle struct {
 	node     uint64
 	file     File
 	flags    uint32 // of open(2)
-	opener   uint32 // the thread; 0 if it is unknown
+	thread   uint32 // that opened it or last asked for the size; 0 if it is unknown
 	bypasses bool   // the page cache
 	failures uint64 // pageState.failures when it last reported one
 	splices  bool   // from the page cache; see noteSplice
@@ -70,7 +70,7 @@ func (s *Tracker) Open(ctx *Request, node uint64, file File, flags uint32) *Hand
 // Create adds a handle. For CREATE and TMPFILE it follows ReplyEntry.
 func (s *Tracker) Create(ctx *Request, node uint64, file File, flags uint32) *Handle {
 	s.nodes.noteOldPages(node)
-	h, access := &Handle{node: node, file: file, flags: flags, opener: ctx.Thread}, flags&unix.O_ACCMODE
+	h, access := &Handle{node: node, file: file, flags: flags, thread: ctx.Thread}, flags&unix.O_ACCMODE
 	lacksBases := access == unix.O_RDWR && s.bases.Open(node) && s.nodes.hasPages(node)
 	if file.KeepCache() && !lacksBases {
 		h.OpenFlags |= fuse.FOPEN_KEEP_CACHE
@@ -149,11 +149,11 @@ func (t *nodeTable) countHandle(h *Handle, delta int) {
 	}
 	if h.splices || !h.bypasses && h.flags&unix.O_ACCMODE != unix.O_WRONLY {
 		if p.readers = max(0, p.readers+delta); delta < 0 {
-			delete(p.silent, h)
-		} else if p.silent == nil {
-			p.silent = map[*Handle]bool{h: true}
+			delete(p.cached, h)
+		} else if p.cached == nil {
+			p.cached = map[*Handle]bool{h: true}
 		} else {
-			p.silent[h] = true
+			p.cached[h] = true
 		}
 	}
 	if !h.bypasses && h.flags&unix.O_ACCMODE != unix.O_RDONLY {

@@ -38,7 +38,7 @@ type pageState struct {
 	users      []*user
 	announced  bool             // all readers are among the users
 	announcing int              // for so many more replies
-	silent     map[*Handle]bool // cached ones that have announced no read(2)
+	cached     map[*Handle]bool // the readers, which may splice unannounced
 	turns      turns
 	spliced    bool // some never announce themselves
 	tails      []tail

@@ -1,6 +1,7 @@
 package coherence
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"math"
@@ -312,7 +313,7 @@ func (s *Tracker) ReplyRefresh(ctx *Request, attr *client.Attr) (lowers bool) {
 
 // QuerySize is called for a GETATTR whose caller will use the kernel's size, and end after ReplyAttr.
 func (s *Tracker) QuerySize(ctx *Request, h *Handle) (end func()) {
-	p, node, silent := &pageState{}, h.node, false
+	p, node := &pageState{}, h.node
 	ctx.sizeOnly, ctx.locked = true, h.bypasses // only lseek asks through such a handle
 	if ctx.locked {
 		s.HoldsLock(ctx, node)
@@ -320,11 +321,8 @@ func (s *Tracker) QuerySize(ctx *Request, h *Handle) (end func()) {
 	}
 	s.nodes.with(node, func(*nodeState) {
 		p = s.nodes.pagesOf(node)
-		p.queries, silent = append(p.queries, ctx), p.announcing > 0 && p.silent[h]
+		p.queries, h.thread = append(p.queries, ctx), cmp.Or(ctx.Thread, h.thread)
 	})
-	if silent && s.threads.InRead(ctx.Thread, s.Inode(node).Slot()) == procfs.Yes { // as opposed to lseek
-		s.nodes.with(node, func(*nodeState) { delete(p.silent, h) })
-	}
 	return func() {
 		s.nodes.mu.Lock()
 		defer s.nodes.mu.Unlock()

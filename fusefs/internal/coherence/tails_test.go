@@ -77,6 +77,22 @@ func TestOneSearchServesLaterGrowths(t *testing.T) {
 	})
 }
 
+// A splice sends no request, also if its descriptor has sent some for read(2).
+func TestGrowthWaitsForASpliceAfterARead(t *testing.T) { // G3
+	withPadding(t, func(f *fixture, size uint64) {
+		grow := func() {
+			size++
+			f.resizeElsewhere(size)
+			f.stat()
+			f.readPage(pageStart(size), 0)
+		}
+		grow()
+		f.QuerySize(f.request(silentThread), f.h)()
+		grow()
+		waitsFor(t, grow, f.starve())
+	})
+}
+
 func TestWholePagesGrowWithoutASearch(t *testing.T) {
 	withSharedFile(t, func(f *fixture, page uint64) {
 		f.readPage(2*page, 0)

@@ -16,8 +16,8 @@ import (
 //
 // Most users are known from their requests. A read(2) sends none while the attributes are cached, so the
 // mount must then search /proc. To make that rare, the attributes of a growing file are not cacheable.
-// A splice never asks for attributes. So the mount still searches the processes whose handles have shown no
-// read(2), and all once a splice has read the file's last page.
+// A splice never asks for attributes. So the mount still searches the process that last used each handle, and
+// all once a splice has read the file's last page.
 
 const (
 	maxUsers = 256 // beyond that, the oldest is left to a search
@@ -122,23 +122,23 @@ func (p *pageState) withholdAttrs() bool {
 
 // searchUsers adds the users that have sent no request. Unless always is set, it looks only for readers.
 func (f cachedFile) searchUsers(always bool) {
-	var openers []uint32
+	var owners []uint32
 	announced := false
 	f.nodes.with(f.node, func(*nodeState) {
 		p := f.nodes.pagesOf(f.node)
 		announced = p.announced
 		if always, p.announcing = always || p.readers > 0 && !p.announced, searchCost; !always {
-			for h := range p.silent {
-				openers = append(openers, h.opener)
+			for h := range p.cached {
+				owners = append(owners, h.thread)
 			}
 		}
 	})
 	if always {
 		f.notify(f.node, -1, 0)
-	} else if len(openers) == 0 {
+	} else if len(owners) == 0 {
 		return
 	}
-	threads := f.threads.Using(f.device, f.Inode(f.node).Slot(), openers...)
+	threads := f.threads.Using(f.device, f.Inode(f.node).Slot(), owners...)
 	f.nodes.with(f.node, func(*nodeState) {
 		p := f.nodes.pagesOf(f.node)
 		for _, thread := range threads {
