@@ -44,7 +44,8 @@ type doubts struct {
 
 	// The direct WRITEs since the last truncation; see rollbacks.go.
 	latest, failed uint64 // request numbers
-	endedCall      bool   // the failed one was the last part of its call
+	failedAt       uint64 // its offset
+	endedCall      bool   // the failed one was the last part of its call, or another call has followed
 	split          bool   // a call may have had several, and the kernel's size ignores all if one fails
 }
 
@@ -143,11 +144,16 @@ func (p placement) moveAppends() {
 			h.doubts.retry = [2]uint64{next, size}
 		})
 	}
-	if !isDirect(in) { // a buffered write keeps its last page locked
-		go move(context.Background())
-		return
+	if isDirect(in) {
+		move(ctx)
+	} else { // it may keep its last page locked
+		limited, moved := context.WithTimeout(ctx, touchPatience)
+		go func() {
+			defer moved()
+			move(context.Background())
+		}()
+		<-limited.Done()
 	}
-	move(ctx)
 	s.caches.RuleOut(in.NodeId, offset, offset+size)
 }
 

@@ -27,8 +27,9 @@ func (d *doubts) noteResult(in *fuse.WriteIn, status fuse.Status) {
 	}
 	d.latest, d.split = max(d.latest, in.Unique), d.split || in.Size >= minPart
 	if !status.Ok() && in.Unique > d.failed {
-		d.failed, d.endedCall = in.Unique, in.Size < minPart
+		d.failed, d.failedAt, d.endedCall = in.Unique, in.Offset, in.Size < minPart
 	}
+	d.endedCall = d.endedCall || in.Unique > d.failed && in.Offset <= d.failedAt
 }
 
 // endCall is for a truncation, after which a refused call has no further parts. It reports whether a
