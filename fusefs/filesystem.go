@@ -95,7 +95,6 @@ type threads interface {
 	InChown(thread uint32) procfs.Answer
 	OpensHandle(thread uint32) procfs.Answer
 	InFtruncate(thread uint32) procfs.Answer
-	WriteFlags(thread uint32) (flags uint64, known bool)
 	ContinuesWrite(thread uint32, device string, inode uint32, offset uint64) (a procfs.Answer, byPosition bool)
 	Descriptor(thread uint32) (fd int, known bool)
 	OpenFile(thread uint32, device string, inode uint32) (f procfs.OpenFile, found bool)

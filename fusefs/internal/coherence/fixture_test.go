@@ -122,6 +122,8 @@ type fixture struct {
 	cached   uint64 // the kernel's size; 0 if /proc does not show it
 	id       uint64
 	h        *Handle
+
+	writeFlags uint64 // of every visible thread
 }
 
 func (*fixture) InRename(thread uint32) procfs.Answer {
@@ -145,6 +147,7 @@ func (f *fixture) Using(_ string, _ uint32, among ...uint32) []uint32 {
 }
 
 func (f *fixture) Cached(uint32, proto.InodeID) (uint64, bool) { return f.cached, f.cached > 0 }
+func (f *fixture) WriteFlags(thread uint32) (uint64, bool)     { return f.writeFlags, thread != 0 }
 func (*fixture) Buffers(uint32) int                            { return 1 }
 func (*fixture) CopiesNoPage(uint32, bool) procfs.Answer       { return procfs.No }
 func (*fixture) SleepsInRead(uint32, string, uint32) bool      { return false }

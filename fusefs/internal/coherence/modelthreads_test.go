@@ -102,6 +102,8 @@ func (k *modelKernel) InRead(id, _ uint32) procfs.Answer {
 	return k.ask(id, func(t *thread) bool { return !t.outsideRead })
 }
 
+func (*modelKernel) WriteFlags(id uint32) (uint64, bool) { return 0, id != 0 }
+
 func (k *modelKernel) Reads(id uint32) procfs.Answer { return k.InRead(id, 0) }
 
 func (k *modelKernel) SleepsInRead(id uint32, _ string, _ uint32) bool {

@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"math"
 	"slices"
+
+	"golang.org/x/sys/unix"
 )
 
 // Beyond its size, the kernel takes a file's cached bytes for its own. Four kinds of users put zeros there
@@ -145,10 +147,8 @@ func (s *Tracker) clearForWrite(ctx *Request, r *pageRequest) error {
 	}
 	if w.buffered {
 		onPage = skipOnPage
-		if w.held && w.appends { // the data is written, so the program must not repeat that
-			onPage = func(bool) error { return errHeld }
-		} else if w.held {
-			onPage = failOnPage
+		if w.held {
+			onPage = func(bool) error { return s.file(w.node).heldError(ctx, w) }
 		}
 		drop = func(from uint64) {
 			s.dropReread(ctx, w, span{w.node, from, w.start})
@@ -207,6 +207,15 @@ func (s *Tracker) clearForWrite(ctx *Request, r *pageRequest) error {
 		s.wrote(ctx, w.span, r)
 	}
 	return nil
+}
+
+// heldError fails a WRITE whose data is written. A program repeats a call after EINTR, so an append gets EIO.
+func (f cachedFile) heldError(ctx *Request, w *write) error {
+	flags, known := f.threads.WriteFlags(ctx.Thread)
+	if w.appends || flags&unix.RWF_APPEND != 0 || !known && w.file.Attr().Size == w.end {
+		return errHeld
+	}
+	return errOnPage
 }
 
 // raiseForRead precedes the reply to a READ. Until the first one, WRITEs leave it to their threads to raise the

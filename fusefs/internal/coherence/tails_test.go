@@ -290,3 +290,30 @@ func TestAppendMayFollowATruncationDuringAGrowth(t *testing.T) {
 		}
 	})
 }
+
+// A reader falls asleep for the last page after the data is written. Repeating an append would store it twice.
+func TestAWrittenAppendIsNeverInterrupted(t *testing.T) { // G1
+	for name, c := range map[string]struct {
+		thread, flags uint32
+		callFlags     uint64
+		want          unix.Errno
+	}{
+		"plain": {writeThread, 0, 0, unix.EINTR}, "O_APPEND": {writeThread, unix.O_APPEND, 0, unix.EIO},
+		"RWF_APPEND": {writeThread, 0, unix.RWF_APPEND, unix.EIO}, "hidden": {0, 0, 0, unix.EIO},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withPadding(t, func(f *fixture, size uint64) {
+				f.resizeElsewhere(size + 10)
+				in := writeIn(f.id, size+10-either[uint64](c.flags != 0, 10, 0), 0)
+				in.Flags, f.writeFlags = c.flags, c.callFlags
+				_, err := f.Write(f.request(c.thread), f.h, in, make([]byte, kernelPage), func() error { return nil }, func() error {
+					f.using = []uint32{silentThread}
+					f.QuerySize(f.request(silentThread), f.h)()
+					f.activity = func(thread uint32) procfs.Activity { return either(thread == silentThread, procfs.OnPage, procfs.Idle) }
+					return nil
+				})
+				f.want("write", err, c.want)
+			})
+		})
+	}
+}

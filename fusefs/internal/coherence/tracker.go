@@ -39,6 +39,7 @@ type Threads interface {
 	Reads(thread uint32) procfs.Answer
 	SleepsInRead(thread uint32, device string, inode uint32) bool
 	Buffers(thread uint32) int
+	WriteFlags(thread uint32) (flags uint64, known bool)
 	CopiesNoPage(thread uint32, unannounced bool) procfs.Answer
 	InSplice(thread uint32) procfs.Answer
 	InLockingCall(thread uint32) procfs.Answer

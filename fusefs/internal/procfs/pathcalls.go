@@ -81,9 +81,11 @@ var readCalls = []int{
 	unix.SYS_READ, unix.SYS_PREAD64, unix.SYS_READV, unix.SYS_PREADV, unix.SYS_PREADV2, unix.SYS_SENDFILE, unix.SYS_SPLICE,
 }
 
-// droppingCalls only drop pages or write them back. No call of a 32-bit program that reads an open file has
-// one of these numbers.
-var droppingCalls = append([]int{unix.SYS_OPENAT, unix.SYS_STATX, unix.SYS_MSYNC, unix.SYS_MUNMAP}, legacyQueryCalls...)
+// droppingCalls only drop pages, map them or write them back. No call of a 32-bit program that reads an open file
+// has one of these numbers.
+var droppingCalls = append([]int{
+	unix.SYS_OPENAT, unix.SYS_STATX, unix.SYS_MSYNC, unix.SYS_MUNMAP, unix.SYS_MMAP, unix.SYS_MADVISE, unix.SYS_MLOCK,
+}, legacyQueryCalls...)
 
 // lockingCalls take an inode's lock, and copy from no file. The same holds for their numbers.
 var lockingCalls = []int{
