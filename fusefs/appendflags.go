@@ -3,7 +3,6 @@ package fusefs
 import (
 	"bytes"
 	"cmp"
-	"context"
 	"errors"
 	"math"
 	"sync"
@@ -137,23 +136,11 @@ func (p placement) checkDoubtful() error {
 func (p placement) moveAppends() {
 	s, ctx, h, in := p.ctx.fs, p.ctx, p.h, p.in
 	attr, offset, size := *ctx.doubted, in.Offset, uint64(in.Size)
-	move := func(ctx context.Context) {
-		s.caches.MoveAppends(ctx, attr, offset, func(next uint64) {
-			h.doubts.mu.Lock()
-			defer h.doubts.mu.Unlock()
-			h.doubts.retry = [2]uint64{next, size}
-		})
-	}
-	if isDirect(in) {
-		move(ctx)
-	} else { // it may keep its last page locked
-		limited, moved := context.WithTimeout(ctx, touchPatience)
-		go func() {
-			defer moved()
-			move(context.Background())
-		}()
-		<-limited.Done()
-	}
+	s.caches.MoveAppends(&ctx.req, attr, offset, !isDirect(in), func(next uint64) {
+		h.doubts.mu.Lock()
+		defer h.doubts.mu.Unlock()
+		h.doubts.retry = [2]uint64{next, size}
+	})
 	s.caches.RuleOut(in.NodeId, offset, offset+size)
 }
 

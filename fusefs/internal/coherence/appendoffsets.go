@@ -139,18 +139,33 @@ func (s *Tracker) CheckOffset(node, offset uint64) (o AppendOffset) {
 	return o
 }
 
-// MoveAppends makes the next append begin elsewhere than a WRITE whose offset is not the size in attr. It
-// may wait for the file's pages.
-//
-// Only a reply can lower the kernel's size. So after another client's truncation, it raises that size by
-// one more byte, and first tells overstating where an append will begin.
-func (s *Tracker) MoveAppends(ctx context.Context, attr client.Attr, offset uint64, overstating func(size uint64)) {
-	if attr.Size > offset {
-		s.raiseTo(ctx, attr, true)
+// MoveAppends makes the next append begin elsewhere than a WRITE whose offset is not the size in attr.
+// That may have to wait for the WRITE's own reply, if it is announced or a buffered one keeps a page locked. It
+// then ends in the background.
+func (s *Tracker) MoveAppends(ctx *Request, attr client.Attr, offset uint64, buffered bool, overstating func(size uint64)) {
+	f, announced := s.file(s.Node(attr.Inode)), false
+	s.nodes.with(f.node, func(n *nodeState) { announced = n.pages.lastWrite != nil && n.pages.lastWrite.request == ctx.Number })
+	if !buffered && !announced {
+		f.moveAppends(ctx, attr, offset, overstating)
 		return
 	}
-	node, size := s.Node(attr.Inode), uint64(0)
-	s.nodes.with(node, func(n *nodeState) {
+	moved := make(chan struct{})
+	go func() {
+		defer close(moved)
+		f.moveAppends(context.Background(), attr, offset, overstating)
+	}()
+	waitFor(ctx, moved, 5*lockPatience)
+}
+
+// moveAppends raises the kernel's size, which only a reply could lower. After another client's truncation, it
+// does so by one more byte, and first tells overstating where an append will begin.
+func (f cachedFile) moveAppends(ctx context.Context, attr client.Attr, offset uint64, overstating func(size uint64)) {
+	if attr.Size > offset {
+		f.raiseTo(ctx, attr, true)
+		return
+	}
+	size := uint64(0)
+	f.nodes.with(f.node, func(n *nodeState) {
 		if n.maxSize >= offset {
 			size = n.maxSize + 1
 			n.mayReach(size)
@@ -158,8 +173,8 @@ func (s *Tracker) MoveAppends(ctx context.Context, attr client.Attr, offset uint
 	})
 	if size > 0 {
 		overstating(size)
-		s.kernel.ExtendInode(node, size)
-		s.sizeRaised(node, size, false)
+		f.kernel.ExtendInode(f.node, size)
+		f.sizeRaised(f.node, size, false)
 	}
 }
 

@@ -317,3 +317,23 @@ func TestAWrittenAppendIsNeverInterrupted(t *testing.T) { // G1
 		})
 	}
 }
+
+// A size that seems too large makes a growth wait for the last WRITE's reply.
+func TestMovingAppendsDoesNotWaitForItsOwnWrite(t *testing.T) {
+	withPadding(t, func(f *fixture, size uint64) {
+		f.resizeElsewhere(2 * size)
+		f.stat()
+		f.resizeElsewhere(size + 10)
+		f.stat()
+		f.resizeElsewhere(size + 20)
+		var replied atomic.Bool
+		f.kernel.inFlight = func(uint64) bool { return !replied.Load() }
+		f.writeBy(writeThread, size, "b", fuse.WRITE_LOCKOWNER, 0)
+		began := time.Now()
+		f.MoveAppends(f.request(writeThread), f.file.attr, size, false, nil)
+		if replied.Store(true); time.Since(began) > time.Second {
+			t.Errorf("it has waited for %v", time.Since(began))
+		}
+		time.Sleep(time.Second)
+	})
+}
