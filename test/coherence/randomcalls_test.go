@@ -60,6 +60,7 @@ type sharedFile struct {
 type descriptor struct {
 	fd, mount, flags int
 	mapping          []byte // may be nil
+	dirty            bool
 }
 
 func randomCalls(args []string) (err error) {
@@ -76,12 +77,14 @@ func randomCalls(args []string) (err error) {
 			err = fmt.Errorf("seed %d: %v, after\n%s", seed, failure, strings.Join(f.steps[max(0, len(f.steps)-40):], "\n"))
 		}
 	}()
-	steps := []func(*descriptor){f.write, f.write, f.write, f.read, f.read, f.send, f.load, f.store, f.resize, f.setFlags, f.seekEnd, f.close}
+	steps := []func(*descriptor){f.write, f.write, f.write, f.copyIn, f.read, f.read, f.send, f.load, f.store, f.resize, f.setFlags, f.seekEnd, f.close}
 	for range 200 {
 		if len(f.open) < 2 || len(f.open) < 6 && f.IntN(8) == 0 {
 			f.openAnother()
 		}
-		steps[f.IntN(len(steps))](f.open[f.IntN(len(f.open))])
+		d := f.open[f.IntN(len(f.open))]
+		f.turnTo(d.mount)
+		steps[f.IntN(len(steps))](d)
 	}
 	for len(f.open) > 0 {
 		f.close(f.open[0])
@@ -125,11 +128,23 @@ func (f *sharedFile) setSize(d *descriptor, size int) {
 	f.want = append(f.want[:min(size, len(f.want))], make([]byte, max(0, size-len(f.want)))...)
 }
 
+// turnTo syncs the other mount's mappings.
+func (f *sharedFile) turnTo(mount int) {
+	for _, d := range f.open {
+		if d.dirty && d.mount != mount {
+			f.log(d, "msync")
+			orPanic(unix.Msync(d.mapping, unix.MS_SYNC))
+			d.dirty = false
+		}
+	}
+}
+
 func (f *sharedFile) openAnother() {
 	d := &descriptor{mount: f.IntN(2), flags: []int{unix.O_RDONLY, unix.O_WRONLY, unix.O_RDWR, unix.O_RDWR}[f.IntN(4)]}
 	if d.flags != unix.O_RDONLY {
 		d.flags |= []int{0, 0, 0, 0, unix.O_APPEND, unix.O_DIRECT, unix.O_TRUNC}[f.IntN(7)]
 	}
+	f.turnTo(d.mount)
 	var err error
 	d.fd, err = unix.Open(f.paths[d.mount], d.flags, 0)
 	f.log(d, "open")
@@ -256,11 +271,30 @@ func (f *sharedFile) store(d *descriptor) {
 	}
 	if off, memory := f.mapRange(d); memory != nil {
 		data := bytes.Repeat([]byte{byte(1 + f.IntN(255))}, len(memory))
-		f.log(d, "store %d bytes %x at %d, and msync", len(data), data[0], off)
+		f.log(d, "store %d bytes %x at %d", len(data), data[0], off)
 		copy(memory, data)
 		copy(f.want[off:], data)
-		orPanic(unix.Msync(d.mapping, unix.MS_SYNC))
+		d.dirty = true
 	}
+}
+
+// copyIn writes by copy_file_range(2) from another file of the same mount.
+func (f *sharedFile) copyIn(d *descriptor) {
+	off, size := f.pickRange()
+	if d.flags&unix.O_ACCMODE == unix.O_RDONLY || d.flags&unix.O_APPEND != 0 {
+		return
+	}
+	data, path := bytes.Repeat([]byte{byte(1 + f.IntN(255))}, size), f.paths[d.mount]+".source"
+	f.log(d, "copy %d bytes %x to %d", size, data[0], off)
+	orPanic(os.WriteFile(path, data, 0o644))
+	source, err := unix.Open(path, unix.O_RDONLY, 0)
+	orPanic(errors.Join(err, os.Remove(path)))
+	defer unix.Close(source)
+	for at := int64(off); int(at) < off+size; orPanic(err) {
+		_, err = unix.CopyFileRange(source, nil, d.fd, &at, off+size-int(at), 0)
+	}
+	f.setSize(d, max(len(f.want), off+size))
+	copy(f.want[off:], data)
 }
 
 func (f *sharedFile) resize(d *descriptor) {
