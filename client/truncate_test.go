@@ -227,3 +227,18 @@ func TestCutOffWhileTheMasterRestarts(t *testing.T) {
 		}
 	})
 }
+
+// The kernel does not wait for its write-backs before an open with O_TRUNC.
+func TestWriteBackDoesNotUndoATruncation(t *testing.T) { // G3
+	synctest.Test(t, func(t *testing.T) {
+		c := connect(t, memcluster.Start(t, memcluster.Options{LeaseTime: testLease}))
+		f := create(t, c, "/f")
+		mustWrite(t, f, noise(1, 1000), 0)
+		empty := sync.OnceFunc(func() { open(t, c, "/f", unix.O_WRONLY|unix.O_TRUNC) })
+		must(t, f.MergeMappedAt(t.Context(), 500, func(LeaseGeneration) ([]byte, error) {
+			defer empty()
+			return noise(2, max(0, int(f.Attr().Size)-500)), nil
+		}))
+		same(t, "the file", f, nil)
+	})
+}

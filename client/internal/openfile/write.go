@@ -2,6 +2,7 @@ package openfile
 
 import (
 	"context"
+	"errors"
 	"math"
 	"time"
 
@@ -484,12 +485,17 @@ func (h *Handle) MergeMapped(ctx context.Context, off int64, merge func(fstypes.
 			}
 			defer release()
 			lease := i.Cache.PageGeneration(i.id)
+			size, _ := i.stat()
 			p, err := merge(lease)
 			if written = err == nil && (!held || lease != 0 && i.Cache.PageGeneration(i.id) == lease); written {
 				i.mu.Lock()
 				failures, refusals = i.failures, i.refusals
 				i.mu.Unlock()
-				_, err = h.writePinned(ctx, Write{Data: p, Offset: off, Mapped: true, awaited: true}, fstypes.Pin{Held: held})
+				uncut := &fstypes.Sizes{Least: min(size, off+int64(len(p))), Most: math.MaxInt64} // the pin keeps only others out
+				_, err = h.writePinned(ctx, Write{Data: p, Offset: off, Mapped: true, awaited: true, size: uncut}, fstypes.Pin{Held: held})
+			}
+			if errors.Is(err, fstypes.ErrResized) {
+				written, err = false, nil
 			}
 			return err
 		})

@@ -470,7 +470,10 @@ func (s *Tracker) AwaitCuts(ctx *Request, id, size uint64) error {
 func (s *Tracker) BeginTruncate(ctx *Request, id, size uint64) (end func()) {
 	t := &s.nodes
 	t.with(id, func(n *nodeState) { n.truncations, n.emptying = n.truncations+1, size == 0 })
-	s.AwaitDeferred(ctx, id)
+	if len(t.requestsIn(id, phaseWriting, phaseDeferred)) > 0 { // with O_TRUNC, the kernel does not wait for its write-backs
+		s.kernel.WillBlock(ctx.Number)
+		s.awaitWriteBacks(id)
+	}
 	s.awaitNotifications(ctx, id) // an extension must not take effect afterwards
 	return func() {
 		t.with(id, func(n *nodeState) {

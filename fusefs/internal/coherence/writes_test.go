@@ -165,3 +165,13 @@ func TestADirectWriteFailsIfItCannotDropItsPages(t *testing.T) {
 		f.writeBy(9, page, "b", fuse.WRITE_LOCKOWNER, 0)
 	})
 }
+
+// Otherwise its stores could reach what another client writes after the truncation. G3
+func TestATruncationWaitsForWriteBacks(t *testing.T) {
+	withSharedFile(t, func(f *fixture, _ uint64) {
+		slow := f.slowDown()
+		go f.writeBy(0, 0, "new", fuse.WRITE_CACHE, 0)
+		synctest.Wait()
+		waitsFor(t, func() { f.BeginTruncate(f.request(writeThread), f.id, 0)() }, func() { close(slow.write) })
+	})
+}
