@@ -5,6 +5,7 @@ import (
 	"context"
 	"math/rand/v2"
 	"slices"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -327,5 +328,35 @@ func TestCopiesAgainstModel(t *testing.T) {
 			must(t, f.Sync(t.Context()))
 			same(t, "at the end", f, models[k])
 		}
+	})
+}
+
+// A change of a whole volume recalls both leases, and grants neither until it has them.
+func TestACopyHoldsNoLeaseWhileItWaitsForAnother(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := memcluster.Start(t, memcluster.Options{LeaseTime: testLease, Replicas: 1})
+		c, other := connect(t, cluster), connect(t, cluster)
+		a, b := create(t, c, "/a"), create(t, c, "/b")
+		want := noise(8, mib)
+		mustWrite(t, a, want, 0)
+		must(t, b.Flush(t.Context()))
+		mustWrite(t, open(t, other, "/b", unix.O_RDWR), []byte("takes the lease"), 0)
+		recalled := make(chan struct{})
+		cluster.Hook(func(method string, request any, after bool) error {
+			if r, ok := request.(*pb.AcquireRequest); ok && r.Inode == uint64(b.Inode()) {
+				<-recalled
+			}
+			return nil
+		})
+		var copying sync.WaitGroup
+		copying.Go(func() { copyAll(t, a, b, 0, 0, mib) })
+		synctest.Wait()
+		began := time.Now()
+		if same(t, "the source", open(t, other, "/a", unix.O_RDONLY), want); time.Since(began) > time.Second {
+			t.Errorf("the recall of the source took %v", time.Since(began))
+		}
+		close(recalled)
+		copying.Wait()
+		same(t, "the copy", b, want)
 	})
 }

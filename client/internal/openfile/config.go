@@ -74,7 +74,8 @@ type Cache interface {
 	Enabled() bool
 	// Pin acquires the exclusive lease and delays its recall until release is called. If the master
 	// grants none, held is false and writes must be committed at once. With duringRecall it does
-	// not wait for a recall that is itself waiting for the caller.
+	// not wait for a recall that is itself waiting for the caller. If ctx has ended, it pins only a lease
+	// that is here.
 	Pin(ctx context.Context, files leaseTaker, ino proto.InodeID, duringRecall bool) (release func(), held bool, err error)
 	// PinRange is Pin for one write. It may pin a range lease.
 	PinRange(ctx context.Context, files leaseTaker, ino proto.InodeID, w stride.Write) (fstypes.Pin, error)

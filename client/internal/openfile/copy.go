@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"math"
+	"slices"
 	"syscall"
 	"time"
 
@@ -23,6 +24,8 @@ import (
 const (
 	maxCopy    = 16 << 20 // bytes that one call reads and writes, so that it can be interrupted
 	maxReflink = 1024     // chunks in one request
+
+	maxPinAttempts = 16 // then the bytes are copied
 
 	// reflinkRetry is the pause after a refusal. Its usual cause, another client that has the file
 	// open, does not change from one part of a copy to the next.
@@ -139,19 +142,15 @@ func (i *Inode) reflink(ctx context.Context, dst *Handle, off, dstOff, n int64, 
 	} else if to.id < i.id {
 		ordered = []*Inode{to, i}
 	}
-	for _, ino := range ordered { // all leases before any token
-		if ino.id.InSnapshot() || ino == i && unleased {
-			continue
-		}
-		release, _, err := ino.pin(ctx, false)
-		if ino != to && proto.KindOf(err) == proto.ReadOnly { // its volume is locked, but it can be read
-			return 0, nil
-		}
-		if err != nil {
-			return 0, err
-		}
-		defer release()
+	leased := slices.DeleteFunc(slices.Clone(ordered), func(ino *Inode) bool { return ino.id.InSnapshot() || ino == i && unleased })
+	release, failed, err := pinTogether(ctx, leased)         // all leases before any token
+	if failed != to && proto.KindOf(err) == proto.ReadOnly { // its volume is locked, but it can be read
+		return 0, nil
 	}
+	if release == nil {
+		return 0, err
+	}
+	defer release()
 	for _, ino := range ordered {
 		if err := ino.lockWriting(ctx, "copy"); err != nil {
 			return 0, err
@@ -184,6 +183,32 @@ func (i *Inode) reflink(ctx context.Context, dst *Handle, off, dstOff, n int64, 
 		return 0, err
 	}
 	return i.sendReflink(ctx, dst, off, dstOff, n, unleased)
+}
+
+// pinTogether pins the leases of up to two files. It never waits for one while it holds the other, because a change
+// of a whole volume recalls both and grants neither meanwhile. release is nil if they stay contended.
+func pinTogether(ctx context.Context, files []*Inode) (release func(), failed *Inode, err error) {
+	now, cancel := context.WithCancel(ctx)
+	cancel()
+	for attempt := 0; len(files) > 0; attempt++ {
+		if attempt == maxPinAttempts {
+			return nil, nil, nil
+		}
+		first, held, err := files[0].pin(ctx, false)
+		if err != nil || len(files) == 1 {
+			return first, files[0], err
+		}
+		if !held { // it has no lease
+			files = files[1:]
+			continue
+		}
+		if second, _, err := files[1].pin(now, false); err == nil {
+			return func() { first(); second() }, nil, nil
+		}
+		first()
+		slices.Reverse(files)
+	}
+	return func() {}, nil, nil
 }
 
 // quiesce commits all earlier writes and gets current attributes. The writing token is held.
