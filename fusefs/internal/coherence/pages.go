@@ -58,6 +58,7 @@ type pageState struct {
 	writer    uint32     // the thread that has last announced a buffered write
 	refresher uint32     // the one whose descriptor the helper has last used
 	short     *shortRead // changes of the size wait for it; may be nil
+	unread    []*span    // the read-aheads that have failed since the truncation
 	exposure  exposure
 
 	// See mappings.go and deferred.go.

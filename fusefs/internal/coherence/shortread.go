@@ -139,7 +139,7 @@ func (t *nodeTable) endNotification(sent *notification, dropped span) {
 // larger size.
 func (s *Tracker) reachedEnd(ctx *Request, r *pageRequest, end uint64) error {
 	s.file(r.node).checkDoubtedSize(ctx, end)
-	p, lowers, below, beyond := r.pages, false, false, false
+	p, lowers, below, beyond, ahead := r.pages, false, false, false, false
 	if s.nodes.with(r.node, func(n *nodeState) { lowers = end < n.likelySize && n.certain != nil }); lowers {
 		s.kernel.WillBlock(ctx.Number)
 		s.file(r.node).awaitCertain(ctx)
@@ -153,6 +153,7 @@ func (s *Tracker) reachedEnd(ctx *Request, r *pageRequest, end uint64) error {
 		}
 		// A mapping shows the padding anyway. And until a count is applied, this one could cancel it.
 		below = p.readers > 0 && (end < min(r.expected, n.maxSize) || p.short != nil)
+		ahead = n.endsReadAhead(r.span, below && p.short == nil && end < n.likelySize)
 		if n.size, n.written = min(n.size, end), min(n.written, end); !below {
 			if beyond = end < n.maxSize && end == r.start && r.end-r.start > uint64(kernelPage); !beyond {
 				n.expectSize(min(n.likelySize, end))
@@ -160,13 +161,28 @@ func (s *Tracker) reachedEnd(ctx *Request, r *pageRequest, end uint64) error {
 			n.addTail(tail{end, r.admittedAt, true})
 		}
 	})
-	if beyond { // its count would cancel that of an earlier page, which an unknown splice may need
+	if ahead || beyond { // the latter's count would cancel that of an earlier page, which an unknown splice may need
 		return errTruncated
 	}
 	if !below {
 		return nil
 	}
 	return s.file(r.node).endBelowSize(ctx, r, end)
+}
+
+// endsReadAhead reports whether a READ that has found a truncation should fail at once. Its program may have gone
+// on to a buffered write, which the helper's cut would spoil. A page that is wanted is read again.
+func (n *nodeState) endsReadAhead(at span, truncated bool) bool {
+	p := n.pages
+	if !truncated {
+		p.unread = nil
+		return false
+	}
+	if p.buffering == 0 || !n.noSec || at.end-at.start <= uint64(kernelPage) || len(p.unread) == maxRecentReads || slices.ContainsFunc(p.unread, at.overlaps) {
+		return false
+	}
+	p.unread = append(p.unread, &at)
+	return true
 }
 
 // endBelowSize handles a READ whose padding the kernel's size may cover.
