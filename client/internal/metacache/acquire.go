@@ -74,7 +74,7 @@ func (c *Cache) pin(ctx context.Context, files LeaseTaker, ino proto.InodeID, ma
 		case c.session.refusal != nil:
 			return fstypes.Pin{}, c.session.refusal
 		case l != nil && l.blocksWriter(mapped):
-			c.awaitRecall(limited, l)
+			c.awaitRecall(limited, l, mapped)
 		case l != nil && l.spending != unspent && l.recall == nil:
 			c.spent.drop()
 		case l != nil && l.exclusive() || c.rangeLeases[ino].awaited(w) || c.session.resuming || c.acquiring[ino] != nil:
@@ -137,13 +137,14 @@ func (l *lease) blocksWriter(mapped bool) bool {
 	return l.recall != nil && !(mapped && l.exclusive() && !l.recall.sealed && !l.recall.lost)
 }
 
-func (c *Cache) awaitRecall(ctx context.Context, l *lease) {
+// awaitRecall also ends if the recall starts over, and so waits for a write-back that it has blocked.
+func (c *Cache) awaitRecall(ctx context.Context, l *lease, mapped bool) {
 	defer waits.Begin(ctx, waits.LeaseReturn).End()
 	r := l.recall
 	r.blockedWriters++
 	c.hints.interrupted.Add(l.ino)
 	c.changed.Broadcast()
-	for l.recall == r && ctx.Err() == nil && c.session.refusal == nil {
+	for l.recall == r && l.blocksWriter(mapped) && ctx.Err() == nil && c.session.refusal == nil {
 		c.changed.Wait()
 	}
 	r.blockedWriters--

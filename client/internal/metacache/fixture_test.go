@@ -38,6 +38,7 @@ type fakes struct {
 	reserve chan *pb.ReserveReply
 
 	revokeHangs bool
+	flushing    chan struct{} // holds up WriteBack unless it is nil
 
 	mu         sync.Mutex
 	calls      []string // of those that a recall makes, in order
@@ -90,7 +91,6 @@ func (f *fakes) AwaitReturned(context.Context) error {
 func (f *fakes) EndKept(proto.InodeID) bool      { return false }
 func (f *fakes) IsOpen(proto.InodeID) bool       { return false }
 func (f *fakes) SendReturned()                   {}
-func (f *fakes) WriteBack(proto.InodeID)         { f.log("write back") }
 func (f *fakes) Relocate(proto.InodeID)          { f.log("relocate") }
 func (f *fakes) HasDirtyData(proto.InodeID) bool { return f.dirty }
 func (f *fakes) InUse(proto.InodeID) bool        { return false }
@@ -120,6 +120,12 @@ func (f *fakes) DropAttrs(proto.InodeID) bool                { return true }
 func (f *fakes) DropPages(proto.InodeID)                     {}
 func (f *fakes) DropNames(_ proto.InodeID, names []string)   { f.log("drop " + names[0]) }
 func (f *fakes) Discard(context.Context, proto.InodeID)      { f.log("discard") }
+
+func (f *fakes) WriteBack(proto.InodeID) {
+	if f.log("write back"); f.flushing != nil {
+		<-f.flushing
+	}
+}
 
 func (f *fakes) Revoke(ctx context.Context, _ proto.InodeID, _ <-chan struct{}) func() {
 	if f.log("revoke"); f.revokeHangs {

@@ -436,3 +436,28 @@ func TestRepeatedHelloInvalidatesOnlyWhatIsNew(t *testing.T) {
 		f.wantCalls("discard", "discard")
 	})
 }
+
+// A recall that has begun to flush starts over if it must drop the pages after all, and then waits for their
+// write-backs.
+func TestWriteBackGoesAheadWhenARecallStartsOver(t *testing.T) {
+	run(t, func(f *fixture) {
+		f.give(exclusive, file(2))
+		generation := f.PageGeneration(2)
+		f.revokeHangs, f.flushing = true, make(chan struct{})
+		f.recall(shared, 2)
+		pinned := false
+		go func() {
+			if release, _, err := f.Pin(f.t.Context(), &f.fakes, 2, true); err == nil {
+				pinned = true
+				release()
+			}
+		}()
+		f.recall(noLease, 2)
+		close(f.flushing)
+		synctest.Wait()
+		owned := f.OwnsPages(2, generation)
+		if synctest.Wait(); !owned || !pinned {
+			t.Errorf("the recall waits for the write-back: %v; that has the lease: %v", owned, pinned)
+		}
+	})
+}
