@@ -18,7 +18,10 @@ import (
 	"github.com/distrifs/distrifs/test/cluster"
 )
 
-func init() { cluster.Register("rotate a log", rotateLog) }
+func init() {
+	cluster.Register("rotate a log", rotateLog)
+	cluster.Register("map an emptied log", mapEmptiedLog)
+}
 
 // Each append after another mount's truncation makes the kernel's size too large. No reader gets zeros or an error
 // for that, and no mapping stores zeros. G3, G5
@@ -87,4 +90,50 @@ func rotateLog(args []string) error {
 		err = fmt.Errorf("the log begins with %d, want %d; its first zero is at %d", log[0], stored, bytes.IndexByte(log, 0))
 	}
 	return err
+}
+
+// A page beyond the end raises SIGBUS, whichever mount has truncated the file. G5
+func TestMappingOfAnEmptiedLogShowsNoZeros(t *testing.T) {
+	cluster.NeedsLeases(t)
+	t.Parallel()
+	c := cluster.Start(t, oneReplica)
+	c.Job("map an emptied log", c.Mount().Path, c.Mount().Path).Must()
+}
+
+func mapEmptiedLog(mounts []string) error {
+	const truncations, most = 150, 64 << 20
+	runtime.GOMAXPROCS(64) // see runStress
+	debug.SetGCPercent(-1)
+	appender := mustOpen(mounts[0], "log", unix.O_WRONLY|unix.O_CREAT|unix.O_APPEND)
+	record := bytes.Repeat([]byte{2}, 4*pageSize) // whole pages have no padding
+	truncating, stop := context.WithCancel(context.Background())
+	group, ctx := errgroup.WithContext(truncating)
+	group.Go(func() (err error) {
+		for ; err == nil && ctx.Err() == nil; time.Sleep(time.Millisecond) {
+			_, err = unix.Write(appender, record)
+		}
+		return err
+	})
+	reader := mustOpen(mounts[1], "log", unix.O_RDONLY|unix.O_DIRECT)
+	memory := mapShared(reader, most, unix.PROT_READ)
+	endsInZero := func(size int64) (zero bool) {
+		defer func() { _ = recover() }() // SIGBUS
+		return memory[size-1] == 0
+	}
+	group.Go(func() (err error) {
+		debug.SetPanicOnFault(true)
+		for st := (unix.Stat_t{}); err == nil && ctx.Err() == nil; {
+			if err = unix.Fstat(reader, &st); st.Size > 0 && st.Size <= most && endsInZero(st.Size) {
+				return fmt.Errorf("the mapping shows a zero at %d", st.Size-1)
+			}
+		}
+		return err
+	})
+	var err error
+	for i := 0; i < truncations && err == nil && ctx.Err() == nil; i++ {
+		time.Sleep(rand.N(20 * time.Millisecond))
+		err = unix.Truncate(mounts[i%2]+"/log", 0)
+	}
+	stop()
+	return errors.Join(err, group.Wait())
 }

@@ -480,8 +480,11 @@ func (s *Tracker) BeginTruncate(ctx *Request, id, size uint64) (end func()) {
 			n.truncations--
 			if n.pages != nil && n.pages.used {
 				n.unapplied = &reply{thread: ctx.Thread, request: ctx.Number}
+				n.pages.truncator, n.pages.unread = n.unapplied, nil
 			}
-			t.cancelReplies(n)
+			if t.cancelReplies(n); n.pages != nil {
+				n.pages.truncatedAt = n.notifiedAt
+			}
 			n.size, n.written, n.changedAt = min(n.size, size), 0, n.notifiedAt
 			n.maxSize, n.likelySize = min(n.maxSize, size), min(n.likelySize, size)
 		})

@@ -152,6 +152,7 @@ func (*fixture) Buffers(uint32) int                            { return 1 }
 func (*fixture) CopiesNoPage(uint32, bool) procfs.Answer       { return procfs.No }
 func (*fixture) SleepsInRead(uint32, string, uint32) bool      { return false }
 func (*fixture) Reads(uint32) procfs.Answer                    { return procfs.Unknown }
+func (*fixture) InFault(uint32) procfs.Answer                  { return procfs.No }
 func (*fixture) InSplice(uint32) procfs.Answer                 { return procfs.No }
 func (*fixture) InLockingCall(uint32) procfs.Answer            { return procfs.No }
 func (*fixture) AwaitLock(proto.InodeID) error                 { return nil }

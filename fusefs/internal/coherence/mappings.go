@@ -200,7 +200,7 @@ func (s *Tracker) beginDrop(node uint64) (completed func()) {
 				delete(s.nodes.unowned, node)
 			}
 			if n.pages != nil {
-				n.pages.emptiedAt = max(n.pages.emptiedAt, began)
+				n.pages.emptiedAt, n.pages.unread = max(n.pages.emptiedAt, began), nil
 				n.pages.mtime.refill, n.pages.mtime.credit = 0, 0
 			}
 		})

@@ -125,7 +125,7 @@ func TestKernelModel(t *testing.T) {
 		"rotation, weak":     {truncations: true, rotates: true, mapping: true, hiddenWriter: true, weakExpiry: true, rareSeeds: []uint64{45, 49}},
 		"rotation, private":  {truncations: true, rotates: true, mapping: true, private: true},
 		"rotation, late":     {truncations: true, rotates: true, mapping: true, lateCuts: true, rareSeeds: []uint64{1218}},
-		"rotation, cut":      {truncations: true, rotates: true, mapping: true, discards: true},
+		"rotation, cut":      {truncations: true, rotates: true, mapping: true, discards: true, rareSeeds: []uint64{12036}},
 		"rotation, sendfile": {truncations: true, rotates: true, splicers: 1},
 		"leaves whole pages": {truncations: true, localWrites: true, mapping: true, lostLeases: true, shared: true, wholePages: 10},
 	} {

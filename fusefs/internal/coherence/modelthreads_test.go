@@ -104,6 +104,10 @@ func (k *modelKernel) InRead(id, _ uint32) procfs.Answer {
 
 func (*modelKernel) WriteFlags(id uint32) (uint64, bool) { return 0, id != 0 }
 
+func (k *modelKernel) InFault(id uint32) procfs.Answer {
+	return k.ask(id, func(t *thread) bool { return t.maps })
+}
+
 func (k *modelKernel) Reads(id uint32) procfs.Answer { return k.InRead(id, 0) }
 
 func (k *modelKernel) SleepsInRead(id uint32, _ string, _ uint32) bool {

@@ -1,6 +1,7 @@
 package coherence
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"io"
@@ -49,17 +50,19 @@ type pageState struct {
 	unraised   uint64 // see raiseForRead
 
 	// See shortread.go.
-	notifying []*notification
-	settled   span
-	settledAt uint64     // nodeTable.bumps then
-	queries   []*Request // the requests in progress that ask for the size
-	lastWrite *reply     // the last WRITE, until a READ has waited for it; may be nil
-	lastEnd   uint64     // the size that its thread raises the kernel's to
-	writer    uint32     // the thread that has last announced a buffered write
-	refresher uint32     // the one whose descriptor the helper has last used
-	short     *shortRead // changes of the size wait for it; may be nil
-	unread    []*span    // the read-aheads that have failed since the truncation
-	exposure  exposure
+	notifying   []*notification
+	settled     span
+	settledAt   uint64     // nodeTable.bumps then
+	queries     []*Request // the requests in progress that ask for the size
+	lastWrite   *reply     // the last WRITE, until a READ has waited for it; may be nil
+	lastEnd     uint64     // the size that its thread raises the kernel's to
+	writer      uint32     // the thread that has last announced a buffered write
+	refresher   uint32     // the one whose descriptor the helper has last used
+	short       *shortRead // changes of the size wait for it; may be nil
+	truncator   *reply     // to the last local truncation; may be nil
+	truncatedAt uint64     // the clock after it
+	unread      []*span    // the read-aheads that have failed since the truncation
+	exposure    exposure
 
 	// See mappings.go and deferred.go.
 	acquiring  chan struct{} // slots; see maxAcquiring
@@ -230,7 +233,7 @@ func (s *Tracker) Read(ctx *Request, h *Handle, in *fuse.ReadIn, buf []byte) (in
 			s.nodes.with(in.NodeId, func(n *nodeState) { n.pages.addReader(ctx) })
 		}
 		s.AwaitDeferred(ctx, in.NodeId)
-		return h.file.ReadAtContext(ctx.Context, buf, int64(in.Offset))
+		return s.file(in.NodeId).readDirect(ctx, h, buf, int64(in.Offset))
 	}
 	r, earlier := s.nodes.beginPages(ctx, spanOf(in.NodeId, in.Offset, len(buf)), phaseQueued, nil)
 	defer s.nodes.endPages(r)
@@ -245,7 +248,8 @@ func (s *Tracker) Read(ctx *Request, h *Handle, in *fuse.ReadIn, buf []byte) (in
 		switch {
 		case err != nil:
 			return 0, err
-		case n < len(buf) && s.nodes.truncating(r.node): // the kernel would ignore the short count
+		case n < len(buf) && s.nodes.truncating(r.node), // the kernel would ignore the short count
+			attempt < maxFetches && s.nodes.mayBeCutOff(r.node, buf[:n], r.admittedAt):
 			s.nodes.setPhase(r, phaseQueued)
 			s.poll(ctx, func() bool { return !s.nodes.truncating(r.node) })
 			err = ctx.Err()
@@ -268,6 +272,24 @@ func (s *Tracker) Read(ctx *Request, h *Handle, in *fuse.ReadIn, buf []byte) (in
 			return 0, err
 		}
 	}
+}
+
+// readDirect serves a READ that bypasses the page cache.
+func (f cachedFile) readDirect(ctx *Request, h *Handle, buf []byte, off int64) (n int, err error) {
+	for attempt, since := 0, ctx.began; ; attempt, since = attempt+1, f.nodes.clock.Load() {
+		if n, err = h.file.ReadAtContext(ctx.Context, buf, off); attempt == maxFetches || !f.nodes.mayBeCutOff(f.node, buf[:n], since) {
+			return n, err
+		}
+		f.kernel.WillBlock(ctx.Number)
+		f.poll(ctx, func() bool { return !f.nodes.truncating(f.node) })
+	}
+}
+
+// mayBeCutOff reports whether data that was read since a clock may have zeros in place of what a local truncation
+// has removed. The client keeps the old size until the master has answered.
+func (t *nodeTable) mayBeCutOff(node uint64, data []byte, since uint64) (may bool) {
+	t.with(node, func(n *nodeState) { may = n.truncations > 0 || n.pages != nil && n.pages.truncatedAt > since })
+	return may && bytes.IndexByte(data, 0) >= 0
 }
 
 // fetch reads the data of pages, and returns the lease that covers them.

@@ -138,9 +138,15 @@ func (t *nodeTable) endNotification(sent *notification, dropped span) {
 // reachedEnd handles a READ that found the end of the file. It fails if the kernel may keep a
 // larger size.
 func (s *Tracker) reachedEnd(ctx *Request, r *pageRequest, end uint64) error {
+	s.file(r.node).awaitTruncation(ctx)
 	s.file(r.node).checkDoubtedSize(ctx, end)
-	p, lowers, below, beyond, ahead := r.pages, false, false, false, false
-	if s.nodes.with(r.node, func(n *nodeState) { lowers = end < n.likelySize && n.certain != nil }); lowers {
+	p, lowers, below, fails := r.pages, false, false, false
+	several, repeats := r.end-r.start > uint64(kernelPage), false
+	s.nodes.with(r.node, func(n *nodeState) {
+		lowers, repeats = end < n.likelySize && n.certain != nil, slices.ContainsFunc(p.unread, r.overlaps)
+	})
+	beyond := end == r.start && (several || repeats && s.threads.InFault(ctx.Thread) == procfs.Yes)
+	if lowers {
 		s.kernel.WillBlock(ctx.Number)
 		s.file(r.node).awaitCertain(ctx)
 	}
@@ -151,17 +157,21 @@ func (s *Tracker) reachedEnd(ctx *Request, r *pageRequest, end uint64) error {
 		if end < n.mostOffset() { // the count may lower the size, even one that the kernel has kept unseen
 			n.noteSize(end)
 		}
-		// A mapping shows the padding anyway. And until a count is applied, this one could cancel it.
+		// A mapping shows the last page's padding anyway. And until a count is applied, this one could cancel it.
 		below = p.readers > 0 && (end < min(r.expected, n.maxSize) || p.short != nil)
-		ahead = n.endsReadAhead(r.span, below && p.short == nil && end < n.likelySize)
+		if p.readers == 0 { // a count that the kernel ignores would let it map whole pages of zeros
+			fails = p.endsReadAhead(r.span, r.passes(end)) || beyond
+		} else { // its program may have gone on to a buffered write, which the helper's cut would spoil
+			fails = p.endsReadAhead(r.span, below && p.short == nil && end < n.likelySize && p.buffering > 0 && n.noSec && several)
+		}
 		if n.size, n.written = min(n.size, end), min(n.written, end); !below {
-			if beyond = end < n.maxSize && end == r.start && r.end-r.start > uint64(kernelPage); !beyond {
+			if !fails {
 				n.expectSize(min(n.likelySize, end))
 			}
 			n.addTail(tail{end, r.admittedAt, true})
 		}
 	})
-	if ahead || beyond { // the latter's count would cancel that of an earlier page, which an unknown splice may need
+	if fails {
 		return errTruncated
 	}
 	if !below {
@@ -170,18 +180,30 @@ func (s *Tracker) reachedEnd(ctx *Request, r *pageRequest, end uint64) error {
 	return s.file(r.node).endBelowSize(ctx, r, end)
 }
 
-// endsReadAhead reports whether a READ that has found a truncation should fail at once. Its program may have gone
-// on to a buffered write, which the helper's cut would spoil. A page that is wanted is read again.
-func (n *nodeState) endsReadAhead(at span, truncated bool) bool {
-	p := n.pages
-	if !truncated {
+// awaitTruncation holds a READ back until the kernel has the size of the local truncation that it has found. The
+// kernel ignores short counts meanwhile, so a page fault would map zeros in place of raising SIGBUS.
+func (f cachedFile) awaitTruncation(ctx *Request) {
+	var last *reply
+	f.nodes.with(f.node, func(n *nodeState) { last = n.pages.truncator })
+	if last != nil && !last.applied.Load() {
+		f.kernel.WillBlock(ctx.Number)
+		f.awaitReply(ctx, last)
+		f.awaitCertain(ctx)
+	}
+}
+
+// passes reports whether a range has a whole page beyond an end.
+func (s *span) passes(end uint64) bool { return pageStart(s.end-1) >= end }
+
+// endsReadAhead reports whether a READ that had better fail may do so, because a page that is wanted is read again.
+func (p *pageState) endsReadAhead(at span, unwanted bool) bool {
+	if !unwanted {
 		p.unread = nil
+	}
+	if !unwanted || slices.ContainsFunc(p.unread, at.overlaps) {
 		return false
 	}
-	if p.buffering == 0 || !n.noSec || at.end-at.start <= uint64(kernelPage) || len(p.unread) == maxRecentReads || slices.ContainsFunc(p.unread, at.overlaps) {
-		return false
-	}
-	p.unread = append(p.unread, &at)
+	p.unread = append(p.unread[len(p.unread)/maxRecentReads:], &at)
 	return true
 }
 
@@ -224,7 +246,9 @@ func (f cachedFile) endBelowSize(ctx *Request, r *pageRequest, end uint64) error
 			accept(n)
 		}
 	})
-	if fits || !repeatable && f.expose(ctx, r, end) {
+	if exposed := !fits && !repeatable && f.expose(ctx, r, end); exposed && r.passes(end) { // only the last page is shown
+		return errTruncated
+	} else if fits || exposed {
 		return nil
 	}
 

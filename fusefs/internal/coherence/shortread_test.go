@@ -237,8 +237,8 @@ func TestFragileCountsNeedAQuietMount(t *testing.T) { // G5
 func TestReadAheadBesideABufferedWriterFailsOnce(t *testing.T) {
 	withSharedFile(t, func(f *fixture, page uint64) {
 		f.askForCapabilities()
-		f.resizeElsewhere(100)
-		f.cached = 100 // /proc shows the size that a helper would bring
+		f.resizeElsewhere(page + 100)
+		f.cached = page + 100 // /proc shows the size that a helper would bring
 		for _, want := range []syscall.Errno{unix.EINTR, 0} {
 			_, err := f.Read(f.request(8), f.h, readIn(f.id, 0, uint32(2*page), 0), make([]byte, 2*page))
 			f.want("read-ahead", err, want)

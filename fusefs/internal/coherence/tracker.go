@@ -41,6 +41,7 @@ type Threads interface {
 	Buffers(thread uint32) int
 	WriteFlags(thread uint32) (flags uint64, known bool)
 	CopiesNoPage(thread uint32, unannounced bool) procfs.Answer
+	InFault(thread uint32) procfs.Answer
 	InSplice(thread uint32) procfs.Answer
 	InLockingCall(thread uint32) procfs.Answer
 	InRename(thread uint32) procfs.Answer

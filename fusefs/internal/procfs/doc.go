@@ -37,6 +37,7 @@
 //   - [Threads.SleepsInRead]. Without it, a read may fail with EINTR beside an append and such a resize.
 //   - [Threads.CopiesNoPage] and [Threads.InLockingCall]. With Unknown, a buffered write may fail with EINTR beside a
 //     page fault, and that with SIGBUS beside an append. A wrong Yes would let a read end in zeros.
+//   - [Threads.InFault]. FAULT: with Unknown, a mapping can show zeros beyond another mount's truncation.
 //   - [Threads.InSplice]. Unknown is taken for a page fault. FAULT: the splice can then read zeros beside a resize.
 //   - [Threads.WriteFlags]. Asked only if RWF_APPEND or RWF_NOAPPEND would move a write. With unknown
 //     flags, a write that may be an append and would overwrite data fails once.

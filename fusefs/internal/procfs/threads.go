@@ -129,6 +129,11 @@ func (t Threads) InLockingCall(thread uint32) Answer {
 	return isOneOf(t.calls.awaitCall(thread), lockingCalls...)
 }
 
+// InFault tells whether a thread that waits for a page does so for a mapping.
+func (t Threads) InFault(thread uint32) Answer {
+	return copiesNoPage(t.calls.awaitCallFor(thread, time.Second), false)
+}
+
 // InSplice tells whether a thread is in sendfile(2) or splice(2).
 func (t Threads) InSplice(thread uint32) Answer {
 	return isOneOf(t.calls.awaitCall(thread), unix.SYS_SENDFILE, unix.SYS_SPLICE)
