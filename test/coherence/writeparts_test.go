@@ -51,8 +51,8 @@ func truncateDuringWrite(mounts []string) error {
 			name := fmt.Sprintf("%s-%d", how, size)
 			orPanic(os.WriteFile(mounts[1]+"/"+name, bytes.Repeat([]byte{1}, size), 0o644))
 			writer, other := mustOpen(mounts[0], name, access), mustOpen(mounts[1], name, unix.O_RDWR)
-			n := c.cutsWrite(mounts[:2], name, call, writer, other)
-			c.that(n == largeWrite || mayEndEarly, "%s wrote %d bytes", name, n)
+			n, refusals := c.cutsWrite(mounts[:2], name, call, writer, other)
+			c.that(n == largeWrite && refusals == 0 || mayEndEarly, "%s wrote %d bytes, and the next call was refused %d times", name, n, refusals)
 			orPanic(errors.Join(unix.Close(writer), unix.Close(other)))
 		}
 	}
@@ -61,8 +61,9 @@ func truncateDuringWrite(mounts []string) error {
 
 const largeWrite = 4 << 20
 
-// cutsWrite truncates a file once it has the first byte of a write, and returns that write's count.
-func (c *check) cutsWrite(mounts []string, name string, call writeCall, writer, other int) (n int) {
+// cutsWrite truncates a file once it has the first byte of a write, and returns that write's count and how often the
+// next call was refused.
+func (c *check) cutsWrite(mounts []string, name string, call writeCall, writer, other int) (n, refusals int) {
 	const cutTo = 100
 	data, result := bytes.Repeat([]byte{2}, largeWrite), make(chan error)
 	go func() {
@@ -78,7 +79,7 @@ func (c *check) cutsWrite(mounts []string, name string, call writeCall, writer, 
 	if err := <-result; err == unix.EINTR { // an asynchronous call fails as a whole, and may have left any of its parts
 		retrying(call, writer, data, 0, 0)
 		c.holds(mounts[1], name, data)
-		return 0
+		return 0, 0
 	} else if err != nil {
 		panic(err)
 	}
@@ -87,11 +88,11 @@ func (c *check) cutsWrite(mounts []string, name string, call writeCall, writer, 
 	}
 
 	// A new call leaves a hole, also where the last one has ended.
-	retrying(call, writer, data[:pageSize], int64(n), 0)
+	refusals = retrying(call, writer, data[:pageSize], int64(n), 0)
 	for _, mount := range mounts {
 		c.holds(mount, name, slices.Concat(data[:cutTo], make([]byte, n-cutTo), data[:pageSize]))
 	}
-	return n
+	return n, refusals
 }
 
 // A write that follows a truncation is not taken for the rest of an earlier one when /proc shows another position. G3
